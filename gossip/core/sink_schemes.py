@@ -8,7 +8,9 @@ from typing import Final, Literal, NamedTuple
 SinkFormat = Literal["json", "syslog", "loki", "otlp"]
 TransportKind = Literal["local", "tcp", "udp", "unix", "http", "relp"]
 
+LOKI_PATH: Final = "/loki/api/v1/push"
 OTLP_PATH: Final = "/v1/logs"
+OTLP_PORT: Final = 4318
 TLS_OPTIONS: Final = frozenset({"ca", "cert", "key"})
 
 

@@ -35,7 +35,10 @@ def test_a_node_reports_a_collectors_failure_once_and_then_its_recovery(
         def failing() -> object:
             return json.loads(node.ask("status --json")[0])["failing_sinks"]
 
-        hint = "check the credentials: the option authorization=FILE, or header=NAME:VALUE for an API key"
+        hint = (
+            "check the credentials: to send some, add the option #authorization=FILE at the end of the URL, "
+            "or #header=NAME:VALUE for an API key"
+        )
         reason, shown = f"401 Unauthorized: for fun; {hint}", collector.url.replace("a=b", "a=…")
         wait_until(lambda: failing() == {shown: reason}, "the failure")
         wait_until(lambda: collector.answers[401] > 3, "more tries")

@@ -47,7 +47,7 @@ from gossip.ops.deploy.settings_file import set_toml_values
 from gossip.ops.follow.templates import strip_managed_blocks
 from gossip.server.commands.registry import run_command
 from gossip.server.control import protocol
-from gossip.server.log.ship.http_transport import retry_after_s
+from gossip.server.log.ship.answer_judge import retry_after_s
 from gossip.server.net.outbound.http_messages import Response
 from gossip.server.net.signatures import Ed25519
 from gossip.server.net.tls.errors import parse_refusal

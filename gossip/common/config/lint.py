@@ -46,7 +46,7 @@ def find_setting_warnings(settings: Settings, *, is_typed: bool = True) -> Itera
         yield overflow
     yield from _find_command_warnings(settings)
     yield from find_misplaced_options(settings.log.sinks)
-    yield from find_unsuitable_endpoints(settings.log.sinks)
+    yield from find_unsuitable_endpoints(settings.log)
     for number, receiver in enumerate(map(parse_receiver, settings.notify.urls), 1):
         yield from (f"notify.urls, item {number}: {warning}" for warning in receiver.warnings)
     if settings.notify.left_after_s >= settings.blacklist.forget_after_s:

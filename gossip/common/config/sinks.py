@@ -134,6 +134,16 @@ class Sink(Struct, frozen=True):
         return f"{self.kind}://{host}:{self.port}{self.target}"
 
     @property
+    def path(self) -> str:
+        """The target of an HTTP sink without its query."""
+        return self.target.partition("?")[0]
+
+    @property
+    def http_url(self) -> str:
+        """The URL to which an HTTP sink posts. It may contain a secret."""
+        return ("https" if self.is_tls else "http") + self.name.removeprefix(self.kind)
+
+    @property
     def key(self) -> str:
         """A file name that is unique to this sink and contains no secret."""
         readable = re.sub(r"[^A-Za-z0-9.]+", "-", redact_secrets(self.name))[:60].strip("-")
@@ -217,7 +227,8 @@ def _parse_network_sink(base_url: str, option_text: str) -> Sink:
 
 def _parse_options(kind: str, text: str) -> tuple[tuple[str, str], ...]:
     """Split `NAME=VALUE&…` and validate each option for sinks with the scheme `kind`. Raises ValueError."""
-    pairs = (item.partition("=") for item in text.split("&") if item)
+    items = text.lstrip("?#").split("&")  # an option and its mark may be appended to a URL that ends in one
+    pairs = (item.partition("=") for item in items if item)
     options = tuple((unquote(name), unquote(value)) for name, _, value in pairs)
     for name, value in options:
         _check_option(kind, name, value)
@@ -253,18 +264,31 @@ def _check_option(kind: str, name: str, value: str) -> None:
 
 
 def find_misplaced_options(items: Sequence[str]) -> Iterator[str]:
-    """Yield a warning for each of these `log.sinks` in which an option became part of a path or a query."""
-    for sink in map(parse_sink, items):
+    """Yield a warning for each of these `log.sinks` in which an option became part of something else."""
+    for item in items:
+        sink = parse_sink(item)
         if sink.kind == "file" and (found := re.search(r"[?#&]\w+=[^/]*$", sink.target)):
             yield (
                 f"log.sinks: {format_value(found[0])} is part of the file's name; "
                 "the only option of a file is ?level=LEVEL"
             )
         elif sink.is_http and re.search(f"[?&]level=({'|'.join(LEVELS)})(&|$)", sink.target):
+            mark = "&" if sink.options else "#"
             yield (
                 f"log.sinks: the query of an {sink.kind} sink is sent to the collector; "
-                "to set the sink's level, write #level=LEVEL"
+                f"to set the sink's level, remove it there and end the URL with {mark}level=LEVEL"
             )
+        elif not sink.is_local and (found := _find_swallowed_option(item, sink)):
+            yield (
+                f"log.sinks: {sink_display_name(sink, ())}: {found[0]} is part of the previous option's "
+                f"value; write &{found[1]}= instead"
+            )
+
+
+def _find_swallowed_option(text: str, sink: Sink) -> re.Match[str] | None:
+    """Find an option that follows another after `#` or `?`, as in `#header=KEY:0123#type=text/plain`."""
+    options = text.partition(sink.scheme.options_mark)[2].lstrip("?#")
+    return re.search(f"[?#]({'|'.join(sink.scheme.options)})=", options)
 
 
 def sink_display_name(sink: Sink, taken: Collection[str]) -> str:

@@ -35,7 +35,7 @@ from gossip.server.net.outbound.http_messages import (
     Stage,
     parse_retry_after,
 )
-from gossip.server.net.outbound.response_body import is_doubtful, reports_error
+from gossip.server.net.outbound.response_body import decode_body, is_doubtful, reports_error
 
 DELIVERY_TIMEOUT_S = 25.0  # for a program or a slow receiver
 _OUTPUT_BYTES = 4096
@@ -205,9 +205,10 @@ def _post(recipient: ReceiverSpec, encode: Callable[[], Content], deadline: floa
     answer = describe_response(response, recipient.url, headers.values())
     if headers and response.redirected_to and response.status in _UNAUTHORIZED:
         answer += f"; headers are not redirected to {response.redirected_to}: put that host in notify.urls"
-    if is_success and not reports_error(response):
+    body = decode_body(response)
+    if is_success and not reports_error(body):
         return Receipt(
-            is_queued=response.status == _ACCEPTED, odd_response=answer if is_doubtful(response) else ""
+            is_queued=response.status == _ACCEPTED, odd_response=answer if is_doubtful(body) else ""
         )
     if response.status in _NOT_FOUND:
         raise ReceiverNotFound(f"{_REFUSED}: {answer}")

@@ -15,7 +15,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from gossip.core.redaction import redact_to_hosts
 from gossip.core.text import printable
 from gossip.server.net.outbound.http_messages import Response, url_authorization
-from gossip.server.net.outbound.response_body import describe_page, parse_json, read_body
+from gossip.server.net.outbound.response_body import decode_body, describe_page
 
 _READ_CHARS_MAX: Final = 2000
 _QUOTED_CHARS_MAX: Final = 200
@@ -32,13 +32,14 @@ _PUBLIC_WORDS: Final = frozenset(
 
 def describe_response(response: Response, url: str, header_values: Iterable[str] = ()) -> str:
     """Return "HTTP 400: " and the start of the body, as one printable line without the request's keys."""
-    if isinstance(fields := parse_json(response), dict):
+    body = decode_body(response)
+    if isinstance(fields := body.json, dict):
         text = json.dumps(fields, ensure_ascii=False)
         if len(text) > _QUOTED_CHARS_MAX:  # keep the explanation in the part that is quoted
             ranked = sorted(fields.items(), key=lambda field: not _EXPLAINING_FIELD.search(field[0]))
             text = json.dumps(dict(ranked), ensure_ascii=False)
     else:
-        text = read_body(response)
+        text = body.line
         text = describe_page(text) or (response.text if text.startswith("<") else text)
     text = _remove_keys(redact_to_hosts(text[:_READ_CHARS_MAX]), url, header_values)
     return f"HTTP {response.status}: {printable(text, _QUOTED_CHARS_MAX)}".removesuffix(": ")

@@ -40,7 +40,7 @@ def _check_collector(name: str, sink: Sink) -> Finding:
     try:
         untested = _connect(sink)
     except OSError as error:
-        reason = printable(explain_failure(error))
+        reason = printable(explain_failure(error, sink))
         return Finding("note", "log", f"cannot connect to {name}: {reason}", _REMEDY)
     if sink.scheme.transport == "udp":
         return Finding("note", "log", f"{name} uses UDP, which has no connections; not tested: {untested}")

@@ -98,10 +98,10 @@ class Rsyslogd:
     """A real rsyslogd in the foreground, with the shipped configuration.
 
     With `tls_modules`, the directories of its modules, the TLS input is on, with its files in `directory`.
-    `relp` turns on the RELP input, or with "relp+tls" both of them.
+    `relp` turns on the RELP input, or with "relp+tls" both of them. `appended` is further configuration.
     """
 
-    def __init__(self, directory: Path, tls_modules: str = "", relp: str = "") -> None:
+    def __init__(self, directory: Path, tls_modules: str = "", relp: str = "", appended: str = "") -> None:
         if RSYSLOGD is None:
             pytest.skip("rsyslogd is not installed; on Debian: apt-get install rsyslog")
         if relp and not HAS_RELP:
@@ -125,7 +125,7 @@ class Rsyslogd:
         for text, value in own.items():
             assert text in sample
             sample = sample.replace(text, str(value))
-        self._conf.write_text(sample, "utf-8")
+        self._conf.write_text(sample + appended, "utf-8")
         self._popen: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:

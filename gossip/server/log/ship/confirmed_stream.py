@@ -58,7 +58,7 @@ _WITHOUT_WITNESS_S: Final = 3600.0  # after the collector has had no room for on
 _CLOSED_EARLY_HINT: Final = (
     "if it is full, raise its connection limit; if it closes early by design, lower the option confirm_s"
 )
-_NEVER_CLOSES_HINT: Final = "if the collector never closes its side, set the option confirm=sent"
+_NEVER_CLOSES_HINT: Final = "if the collector never closes its side, set confirm=sent without confirm_s"
 
 
 class ConfirmedStream:

@@ -7,13 +7,13 @@ from typing import Final, NamedTuple, Protocol
 
 from gevent import Timeout, ssl
 
+from gossip.common.config.sink_advice import advise_option
 from gossip.common.config.sinks import Sink
 from gossip.core.text import describe_error
 from gossip.server.net.outbound.http_messages import is_certificate_refusal
 from gossip.server.net.outbound.https import TlsOptions
 
 REFUSAL_STATUSES: Final = frozenset({400, 413, 422})  # caused by the events; other statuses are retried
-_PRIVATE_CA_HINT: Final = "if the collector has a private CA, set the option ca=FILE"
 _VERIFY_HINTS: Final = {  # by OpenSSL's X509_V_ERR code
     **dict.fromkeys((9, 10), "check the dates of the collector's certificate, and this host's clock"),
     **dict.fromkeys((62, 64), "in log.sinks, use a name that the collector's certificate lists"),
@@ -75,20 +75,22 @@ def tls_options(sink: Sink) -> TlsOptions:
     return TlsOptions(ca_file=sink.option("ca"), cert_file=sink.option("cert"), key_file=sink.option("key"))
 
 
-def explain_failure(failure: OSError) -> str:
+def explain_failure(failure: OSError, sink: Sink) -> str:
     """Return why a delivery failed, followed by the option that would help, if there is one."""
-    hint = _tls_hint(failure) or _tls_hint(failure.__cause__)
+    hint = _tls_hint(failure, sink) or _tls_hint(failure.__cause__, sink)
     if not hint and isinstance(failure, DeliveryError):
         hint = failure.hint
     path = f"{failure.filename}: " if failure.filename else ""  # the spool has failed, not the collector
     return "; ".join(filter(None, (path + describe_error(failure), hint)))
 
 
-def _tls_hint(error: BaseException | None) -> str:
+def _tls_hint(error: BaseException | None, sink: Sink) -> str:
     """Return the remedy for a TLS error, or "" for any other error."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return _VERIFY_HINTS.get(error.verify_code, _PRIVATE_CA_HINT)
+        private_ca_hint = f"if the collector has a private CA, {advise_option(sink, 'ca=FILE')}"
+        return _VERIFY_HINTS.get(error.verify_code, private_ca_hint)
     if is_certificate_refusal(error):
-        return "the collector requires a client certificate that it trusts: set the option cert=FILE"
+        remedy = "check the option cert" if sink.option("cert") else advise_option(sink, "cert=FILE")
+        return f"the collector requires a client certificate that it trusts: {remedy}"
     reason = getattr(error, "reason", None) if isinstance(error, ssl.SSLError) else None
     return "the port does not use TLS: check the sink's scheme" if reason == "WRONG_VERSION_NUMBER" else ""

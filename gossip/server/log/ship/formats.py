@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, assert_never
 import msgspec
 
 from gossip.common.config.sinks import FACILITIES, Sink
-from gossip.core.sink_schemes import OTLP_PATH, SinkFormat
+from gossip.core.sink_schemes import SinkFormat
 from gossip.server.log.ship import otlp
 from gossip.server.log.ship.event_header import parse_event_header, parse_timestamp_ns
 
@@ -21,11 +21,10 @@ _RETRYABLE_STATUSES: Final = frozenset({429, 502, 503, 504})
 
 
 class HttpApi(NamedTuple):
-    """How a format is posted. Only a standard API has a `name` and a `usual_path`."""
+    """How a format is posted. Only a standard API has a `name`."""
 
     content_type: str
     name: str = ""
-    usual_path: str = ""
     retryable_statuses: frozenset[int] = _RETRYABLE_STATUSES
 
 
@@ -37,9 +36,9 @@ def describe_http_api(sink_format: SinkFormat) -> HttpApi:
         case "syslog":
             return HttpApi("text/plain")
         case "loki":
-            return HttpApi("application/json", "Loki's API", "/loki/api/v1/push")
+            return HttpApi("application/json", "Loki's API")
         case "otlp":  # it also retries a request that gets no response
-            return HttpApi(otlp.JSON, "OTLP", OTLP_PATH, _RETRYABLE_STATUSES | {0, 408})
+            return HttpApi(otlp.JSON, "OTLP", _RETRYABLE_STATUSES | {0, 408})
         case _:
             assert_never(sink_format)
 

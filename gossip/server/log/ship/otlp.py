@@ -119,20 +119,20 @@ def _any_value(value: Any) -> _Message:
             return {"stringValue": str(value)}
 
 
-def parse_partial_success(body: bytes, content_type: str) -> tuple[int, str]:
+def parse_partial_success(reply: Any) -> tuple[int, str]:
     """Return the number of rejected records and the message in the body of a 2xx response.
 
-    `content_type` is the request's. A body that reports nothing, or is not OTLP, gives (0, "").
+    `reply` is decoded JSON, or bytes for Protocol Buffers. If it reports nothing, or is not OTLP, the result
+    is (0, "").
     """
     try:
-        if content_type == PROTOBUF and not body.startswith(b"{"):
-            fields = dict(_protobuf_fields(dict(_protobuf_fields(body))[1]))
+        if isinstance(reply, bytes):
+            fields = dict(_protobuf_fields(dict(_protobuf_fields(reply))[1]))
             return int(fields.get(1, 0)), fields.get(2, b"").decode("utf-8", "replace")
-        reply = msgspec.json.decode(body)
         part = reply.get("partialSuccess") or reply["partial_success"]  # some receivers use the .proto names
         rejected = part.get("rejectedLogRecords") or part.get("rejected_log_records") or 0
         return max(0, int(rejected)), str(part.get("errorMessage") or part.get("error_message") or "")
-    except (msgspec.MsgspecError, ValueError, LookupError, TypeError, AttributeError, RecursionError):
+    except (ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError):
         return 0, ""
 
 

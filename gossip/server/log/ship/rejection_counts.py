@@ -17,6 +17,8 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
+from gossip.server.net.outbound.response_body import Body
+
 _UNIT: Final = r"(docs?|events?|items?|lines?|logs?|logrecords?|messages?|records?|rows?)?(count)?"
 _DISCARDED: Final = re.compile(rf"(num)?(failed|failures?|rejected|quarantined|invalid){_UNIT}")
 _ERRORS: Final = re.compile(r"(num)?errors|errorcount")
@@ -27,8 +29,9 @@ _BUSY_STATUS: Final = re.compile(r"429|5\d\d")
 _ENVELOPES: Final = frozenset({"data", "partialsuccess", "result", "status", "summary"})
 
 
-def count_rejected(answer: object) -> int:
-    """Return the number of discarded events in a decoded JSON body, or 0 if it has no such count."""
+def count_rejected(body: Body) -> int:
+    """Return the number of discarded events in a JSON body, or 0 if it has no such count."""
+    answer = _parse_leading_fields(body.line) if body.json is None else body.json
     count = _read_count(answer)
     if count or not isinstance(answer, dict):
         return count
@@ -38,14 +41,14 @@ def count_rejected(answer: object) -> int:
     return count
 
 
-def parse_leading_fields(body: bytes) -> object:
+def _parse_leading_fields(text: str) -> object:
     """Decode the fields before the first list of a JSON object that was cut off, or return None.
 
-    The client reads only the start of a long answer, in which a list of failures follows their count.
+    The client reads only the start of a huge answer, in which a list of failures follows their count.
     """
-    fields = body.partition(b"[")[0].rpartition(b",")[0]
+    fields = text.partition("[")[0].rpartition(",")[0]
     try:
-        return json.loads(fields + b"}")
+        return json.loads(fields + "}")
     except (ValueError, RecursionError):
         return None
 
@@ -57,13 +60,15 @@ def reports_storage(answer: object) -> bool:
     return answer.get("status") in ("ok", "OK", "success") or _find_largest(answer, _STORED) > 0
 
 
-def is_echo(body: bytes) -> bool:
+def is_echo(body: Body) -> bool:
     """Return whether a body begins with an event, as when Node-RED answers with the request's own body.
 
     Such an answer says nothing about the delivery, although an event may have a field such as `failures`.
     """
-    try:
-        first, _ = json.JSONDecoder().raw_decode(body.decode("utf-8", "replace").lstrip("[ \r\n\t"))
+    if isinstance(body.json, dict):
+        return _is_event(body.json)
+    try:  # several lines are no JSON document, so decode only the first value
+        first, _ = json.JSONDecoder().raw_decode(body.line.lstrip("[ "))
     except (ValueError, RecursionError):
         return False
     return _is_event(first)

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from gevent import socket
 
+from gossip.common.config.sink_advice import advise_option, change_scheme, format_url
 from gossip.common.config.sinks import Sink
 from gossip.common.util.system import try_setsockopt
 from gossip.core.text import printable
@@ -82,11 +83,12 @@ def _protocol_hint(sink: Sink, *, is_silent: bool) -> str:
     """Return what to try if a port accepts connections, but has never opened a session."""
     hint = "check that the port belongs to a RELP input, such as rsyslog's imrelp"
     if is_silent:  # a syslog server takes the command for a message
-        return f"{hint}; plain syslog needs {'syslog+tls' if sink.is_tls else 'syslog+tcp'}://"
+        syslog = change_scheme(sink, "syslog+tls" if sink.is_tls else "syslog+tcp")
+        return f"{hint}; plain syslog needs {format_url(syslog)}"
     if not sink.is_tls:
-        return f"{hint}; if that expects TLS, use relp+tls://"
+        return f"{hint}; if that expects TLS, use {format_url(change_scheme(sink, 'relp+tls'))}"
     if not sink.option("cert"):
-        return f"if it requires a client certificate, set the option cert=FILE; otherwise {hint}"
+        return f"if it requires a client certificate, {advise_option(sink, 'cert=FILE')}; otherwise {hint}"
     return hint
 
 

@@ -533,7 +533,7 @@ class Shipper:
         self._failures += 1
         self._retries += 1
         _release_frames(failure)
-        reason = explain_failure(failure)
+        reason = explain_failure(failure, self.sink)
         if should_log and reason != self._failure_reason:
             self._failure_reason = reason
             self._emit(daemon_events.ShippingFailed(self._name, reason))

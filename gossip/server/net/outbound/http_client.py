@@ -23,6 +23,7 @@ from gevent import Timeout
 from gossip.common.config.urls import parse_url
 from gossip.core.text import printable
 from gossip.server.net.outbound import dial
+from gossip.server.net.outbound.bounded_response import RESPONSE_BYTES_MAX
 from gossip.server.net.outbound.http_messages import (
     NO_HEADERS,
     Content,
@@ -35,7 +36,6 @@ from gossip.server.net.outbound.http_messages import (
 )
 from gossip.server.net.outbound.https import TlsOptions, disconnect, start_tls
 
-BODY_BYTES_MAX: Final = 65_536
 _CONNECTION_AGE_MAX_S: Final = 30.0  # then the name is looked up again, because the server may have moved
 _REQUESTS_MAX: Final = 8  # in a chain of redirects
 _LOCATION_CHARS_MAX: Final = 8192  # `urlsplit` caches its arguments
@@ -110,7 +110,7 @@ class HttpClient:
         tls: TlsOptions = _DEFAULT_TLS,
         credentials: Mapping[str, str] = NO_HEADERS,
         follow: Collection[int] = (),
-        body_bytes_max: int = BODY_BYTES_MAX,
+        body_bytes_max: int = RESPONSE_BYTES_MAX,
         body_deadline: float = inf,
     ) -> Response:
         """Send a request to a URL that `parse_url` has validated, and return the response of any status.

@@ -30,6 +30,7 @@ from gossip.server.net.outbound.http_messages import (
 )
 
 _TUNNEL_HEADERS: Final = {"Accept-Encoding": SKIP_HEADER, "User-Agent": SKIP_HEADER}  # CONNECT needs neither
+_PIECE_BYTES: Final = 65_536
 _BODY_WAIT_S: Final = 2.0  # the status is the answer, so a body that never ends must not fail the request
 
 
@@ -55,8 +56,8 @@ def exchange(
 ) -> tuple[Response, bool]:
     """Send a request; return the response, and whether `sock` can carry another request.
 
-    Of headers that differ only in case, the last counts. A body that is incomplete at the monotonic time
-    `body_deadline` is dropped. Raises RequestError. Never closes `sock`.
+    Of headers that differ only in case, the last counts. The body is not awaited beyond the monotonic time
+    `body_deadline`. Raises RequestError. Never closes `sock`.
     """
     unique = HTTPHeaderDict(_TUNNEL_HEADERS if method == "CONNECT" else {})
     for name, value in headers.items():
@@ -88,13 +89,20 @@ def exchange(
 
 
 def _read_body(raw: HTTPResponse, bytes_max: int, deadline: float) -> tuple[Response, bool]:
-    """Return the response with the start of its body, and whether the body was read to its end."""
-    response = Response(raw.status, raw.reason or "", raw.headers, b"")
-    if bytes_max:
-        try:
-            with Timeout(max(0.0, min(_BODY_WAIT_S, deadline - monotonic())), False):
-                body = raw.read(bytes_max, decode_content=False)
-                return response._replace(body=body), raw.isclosed()
-        except (HTTPError, ValueError):  # ValueError: a chunk has a negative size
-            return response._replace(is_body_broken=True), False
-    return response, False
+    """Return the response with the start of its body, and whether the body was read to its end.
+
+    The body is read in pieces, and only a piece that is late or broken is dropped. So a long body keeps its
+    start if it is slow, or if the limit on a response's size ends it in the middle of a chunk.
+    """
+    body = bytearray()
+    is_read = is_broken = False
+    try:
+        with Timeout(max(0.0, min(_BODY_WAIT_S, deadline - monotonic())), False):
+            while len(body) < bytes_max and not is_read:
+                piece = raw.read(min(_PIECE_BYTES, bytes_max - len(body)), decode_content=False)
+                body += piece
+                is_read = raw.isclosed() or not piece
+    except (HTTPError, ValueError):  # ValueError: a chunk has a negative size
+        is_broken = not body
+    response = Response(raw.status, raw.reason or "", raw.headers, bytes(body), is_broken)
+    return response, is_read and not raw.length_remaining  # at the limit, the rest is still in the socket

@@ -35,7 +35,7 @@ class Response(NamedTuple):
     status: int
     reason: str
     headers: Mapping[str, str]  # names are case-insensitive
-    body: bytes  # the start of the body; empty if it was late or broken
+    body: bytes  # the start of the body; empty if even that was late or broken
     is_body_broken: bool = False  # the connection failed, or the framing was invalid, after the headers
     redirected_to: str = ""  # `host:port` of the server, if a redirect led away from the credentials' origin
 

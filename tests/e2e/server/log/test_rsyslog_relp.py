@@ -18,7 +18,7 @@ from gossip.server.log.ship.transports import create_transport
 from tests.support.log.collectors import Rsyslogd, event_numbers, sample_events, send_all, shipping_logs
 from tests.support.log.tcp_collector import view
 from tests.support.polling import wait_until
-from tests.support.processes import HOST, is_listening
+from tests.support.processes import HOST, free_ports, is_listening
 from tests.support.tls import named_ca
 
 NODE_NAME = "web-1.nodes.example.org"
@@ -62,7 +62,7 @@ def write_node_certificate(directory, issuer, name):
 def explain_first_attempt(url, timeout_s=60.0):
     with closing(create_transport(parse_sink(url))) as transport, pytest.raises(OSError) as caught:
         transport.deliver([b"<30>1 - h gossipd - - - {}"], timeout_s)
-    return explain_failure(caught.value)
+    return explain_failure(caught.value, parse_sink(url))
 
 
 @pytest.mark.parametrize("scheme", SCHEMES)
@@ -144,6 +144,55 @@ def test_each_wrong_url_gets_its_remedy(rsyslogd, tmp_path):
     assert "does not use TLS" in explain_first_attempt(f"relp+tls://{HOST}:{rsyslogd.relp_port}")
     assert "needs syslog+tcp://" in explain_first_attempt(f"relp://{HOST}:{rsyslogd.port}", 1.0)
     assert rsyslogd.size() == 0
+
+
+@pytest.mark.parametrize("scheme", [*SCHEMES, "syslog+tcp", "syslog+udp"])
+def test_each_port_stores_the_events_of_any_app(scheme, rsyslogd, urls, ship, tmp_path):
+    urls["syslog+tcp"] = f"syslog+tcp://{HOST}:{rsyslogd.port}?confirm_s=0"
+    urls["syslog+udp"] = f"syslog+udp://{HOST}:{rsyslogd.port}"
+    mark = "&" if "?" in urls[scheme] else "?"
+    options = ["", *(f"{mark}app={app}" for app in ("gossipd-prod", "-", "/a[1]:", "x" * 48))]
+    for count, option in enumerate(options, 1):
+        ship(tmp_path / f"spool-{count}", urls[scheme] + option).emit_numbered(1, text=option)
+        wait_until(lambda count=count: rsyslogd.size() and len(rsyslogd.lines()) == count, "the event")
+    assert [json.loads(line)["previous"] for line in rsyslogd.lines()] == options
+
+
+def test_the_sample_neither_captures_nor_loses_other_messages(tmp_path, ship):
+    host_socket, host_log = tmp_path / "log", tmp_path / "syslog"
+    host_rules = f"""
+        module(load="imuxsock" SysSock.Name="{host_socket}")
+        action(type="omfile" file="{host_log}")
+    """
+    rsyslogd = Rsyslogd(tmp_path, relp="relp", appended=host_rules)
+    rsyslogd.start()
+    try:
+        wait_until(lambda: host_socket.exists() and is_listening(rsyslogd.relp_port), "rsyslogd")
+        url = f"relp://{HOST}:{rsyslogd.relp_port}?app=prod"
+        send_all(ship(tmp_path / "spool", url), sample_events()[:1])
+        with closing(create_transport(parse_sink(url))) as transport:
+            transport.deliver([b"<30>1 - h cron - - - from another program"], 60.0)
+        with closing(create_transport(parse_sink(f"syslog+unix://{host_socket}"))) as transport:
+            transport.deliver([b'<30>app: {"from": "the host"}'], 60.0)
+        wait_until(lambda: host_log.exists() and "the host" in host_log.read_text(), "the host's message")
+    finally:
+        rsyslogd.stop()
+    assert [json.loads(line) for line in rsyslogd.lines()] == sample_events()[:1]
+    (other,) = rsyslogd.out.with_name("other.log").read_text().splitlines()
+    assert other.endswith("from another program")
+    assert '"ts"' not in host_log.read_text() and "another program" not in host_log.read_text()
+
+
+def test_anonymous_tls_gets_its_remedy(tmp_path):
+    (port,) = free_ports(1)
+    anonymous = f'input(type="imrelp" address="{HOST}" port="{port}" ruleset="gossipd" tls="on")'
+    rsyslogd = Rsyslogd(tmp_path, relp="relp", appended=anonymous)
+    rsyslogd.start()
+    try:
+        wait_until(lambda: is_listening(port), "rsyslogd")
+        assert "anonymous TLS, give it a certificate" in explain_first_attempt(f"relp+tls://{HOST}:{port}")
+    finally:
+        rsyslogd.stop()
 
 
 @pytest.mark.parametrize("scheme", SCHEMES)

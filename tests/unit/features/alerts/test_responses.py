@@ -18,7 +18,7 @@ from gossip.ops import notify as notify_command
 from gossip.ops.settings_sources import SettingsSources
 from gossip.server.net.outbound import dial
 from gossip.server.net.outbound.http_messages import Response
-from gossip.server.net.outbound.response_body import reports_error
+from gossip.server.net.outbound.response_body import decode_body, reports_error
 from tests.support.alerts.scripted_http import scripted_servers
 from tests.support.processes import free_ports
 
@@ -61,7 +61,7 @@ def failure_of(url: str) -> str:
     ],
 )
 def test_an_explicit_error_in_the_body_is_a_refusal(body: str) -> None:
-    assert reports_error(response(body))
+    assert reports_error(decode_body(response(body)))
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,35 @@ def test_an_explicit_error_in_the_body_is_a_refusal(body: str) -> None:
     ],
 )
 def test_any_other_body_is_no_refusal(body: str) -> None:
-    assert not reports_error(response(body))
+    assert not reports_error(decode_body(response(body)))
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        '{"jsonrpc":"2.0","error":{"code":200,"message":"Odoo Server Error"}}',
+        '[{"Error":{"Code":200}}]',
+        '{"error":{"code":null,"message":""}}',
+        '{"errors":[{}]}',
+        '{"error":"no"}',
+        '{"error":"<nil>"}',
+        "<error>no</error>",
+        "error: 0",
+        '"failed=0 stored=0"',
+    ],
+)
+def test_the_leniency_for_log_collectors_does_not_apply_to_alerts(body: str) -> None:
+    assert not reports_error(decode_body(response(body)), is_lenient=True)
+    with scripted_servers() as start:
+        url = start(f"HTTP/1.1 200 OK\nContent-Length: {len(body)}\n\n{body}")
+        assert failure_of(url).startswith("the receiver refused the alert: HTTP 200")
+
+
+def test_a_long_sign_in_page_is_no_delivery() -> None:
+    page = f"<html><title>Portal</title><style>{'.a{margin:0}' * 20_000}</style><input type=password>"
+    with scripted_servers() as start:
+        url = start(f"HTTP/1.1 200 OK\nContent-Length: {len(page)}\n\n{page}")
+        assert failure_of(url) == "the receiver refused the alert: HTTP 200: web page: Portal"
 
 
 @pytest.mark.parametrize(

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 import re
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 
 from gossip.server.log.ship.rejection_counts import count_rejected
+from gossip.server.net.outbound.response_body import Body
 from tests.support.log.collectors import event_numbers, sample_events, send_all, shipping_logs
 from tests.support.log.tcp_collector import Collector, view
 from tests.support.log.web_collector import Reply, web_collectors
@@ -16,6 +17,7 @@ from tests.support.polling import wait_until
 from tests.support.processes import HOST, ROOT
 
 HTML = {"Content-Type": "text/html"}
+LONG_HEAD = b"<html><title>Portal</title><style>%b</style>" % (b".a{margin:0}\n" * 78_000)
 
 
 @pytest.fixture
@@ -24,9 +26,9 @@ def connect(tmp_path, monkeypatch):
     monkeypatch.setenv("no_proxy", "*")
     with web_collectors() as serve, shipping_logs() as ship:
 
-        def start(reply, url="http://{}/in"):
+        def start(reply, url="http://{}/in", **log):
             collector = serve(reply)
-            return collector, ship(tmp_path, url.format(collector.address))
+            return collector, ship(tmp_path, url.format(collector.address), **log)
 
         yield start
 
@@ -43,6 +45,8 @@ def connect(tmp_path, monkeypatch):
         Reply(200, b'<html><meta http-equiv="refresh" content="0; url=/oauth2/start">', HTML),
         Reply(200, b'{"ok": false, "errors": 1, "message": "database unavailable"}'),
         Reply(200, b'{"errors": ["invalid token"]}'),
+        Reply(200, LONG_HEAD + b"<input type=password>"),
+        Reply(200, b'{"trace": "%b", "ok": false}' % (b"x" * 1_000_000)),
         Reply(200, b"Unauthorized"),
         Reply(200, b"error: 0, invalid token"),
     ],
@@ -61,6 +65,8 @@ def test_events_wait_behind_a_refusal(connect, scheme, reply):
     "answer",
     [
         {"ingested": 0, "failed": 1, "failures": [{"error": "too many fields"}] * 5000},
+        {"failed": 1, "failures": [{"error": "longer than the client reads"}] * 50_000},
+        {"results": ["stored"] * 50_000, "rejected": 1},
         {"code": 200, "status": [{"name": "ops", "successful": 0, "failed": 1}]},
         {"num_docs_for_processing": 1, "num_rejected_docs": 1},
         {"successful_rows": 0, "quarantined_rows": 1},
@@ -90,13 +96,16 @@ def test_a_batch_with_failed_events_is_kept_and_not_repeated(connect, answer, tm
 
 
 def test_a_bulk_answer_counts_only_its_failed_items():
+    def count(**answer):
+        return count_rejected(Body(json.dumps(answer), answer))
+
     stored, failed = {"index": {"status": 201}}, {"create": {"status": 400, "error": {"type": "x"}}}
-    assert count_rejected({"errors": True, "items": [stored, failed, stored, failed]}) == 2
-    assert count_rejected({"errors": False, "items": [stored, stored]}) == 0
-    assert count_rejected({"errors": True, "message": "bad token"}) == 0  # the events wait
+    assert count(errors=True, items=[stored, failed, stored, failed]) == 2
+    assert count(errors=False, items=[stored, stored]) == 0
+    assert count(errors=True, message="bad token") == 0  # the events wait
     busy = {"index": {"status": 429, "error": {"type": "x"}}}
-    assert count_rejected({"errors": True, "items": [busy, busy]}) == 0  # likewise
-    assert count_rejected({"errors": True, "items": [busy, stored]}) == 1
+    assert count(errors=True, items=[busy, busy]) == 0  # likewise
+    assert count(errors=True, items=[busy, stored]) == 1
 
 
 @pytest.mark.parametrize(
@@ -112,6 +121,8 @@ def test_a_bulk_answer_counts_only_its_failed_items():
         Reply(201, b'{"result": "created", "_shards": {"successful": 1, "failed": 1}}'),
         Reply(200, b'{"accepted": 3, "dropped_total": 17}'),
         Reply(200, b"failed=0 stored=3"),
+        Reply(200, LONG_HEAD + b"<p>Stored.</p>", HTML),
+        Reply(200, b"stored: " + b"an event; " * 10_000 + b"delivery failed"),
         Reply(200, b'{"error": {"code": "", "message": ""}}'),
         Reply(200, b'{"accepted": 5, "errors": {"count": 0}}'),
         Reply(200, b'{"accepted": 5, "dropped": 2, "error": "gzip is deprecated"}'),
@@ -128,25 +139,30 @@ def test_an_ordinary_answer_is_a_delivery(connect, reply):
     assert log.reports == []
 
 
-def test_a_huge_chunked_answer_is_a_delivery(tmp_path, monkeypatch):
+@pytest.mark.parametrize("scheme", ["http", "otlp+http"])
+@pytest.mark.parametrize("length", [200_000, 1_200_000], ids=["stalls", "exceeds the limit"])
+@pytest.mark.parametrize(("start", "is_delivery"), [(b"", True), (b"<html><title>Sign in</title>", False)])
+def test_a_long_answer_without_an_end_is_judged_by_its_start(
+    scheme, length, start, is_delivery, tmp_path, monkeypatch
+):
     monkeypatch.setenv("no_proxy", "*")
-    chunk = b"x" * 1_200_000
 
     def answer(sock):
         sock.recv(65_536)
-        sock.sendall(
-            b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%b\r\n" % (len(chunk), chunk)
-        )
-        while sock.recv(65_536):
-            pass
+        with suppress(ConnectionError):
+            sock.sendall(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n" % 2_000_000)
+            sock.sendall(start + b"x" * length)
+            while sock.recv(65_536):
+                pass
 
     collector = Collector()
     collector.handle = answer
     with shipping_logs() as ship, closing(collector.server):
-        log = ship(tmp_path, f"http://{HOST}:{collector.server.server_port}/")
+        log = ship(tmp_path, f"{scheme}://{HOST}:{collector.server.server_port}/")
         log.emit_numbered(1)
         wait_until(lambda: view(log).sent or log.reports, "the outcome")
-    assert log.reports == []
+        assert bool(view(log).sent) == is_delivery
+        assert is_delivery or "Sign in" in log.reports_named("shipping_failed")[0]["reason"]
 
 
 @pytest.mark.parametrize("form", [b"%b", b"[%b]", b'{"data": %b}'])
@@ -195,8 +211,17 @@ def test_a_token_is_removed_from_the_answer(connect):
 
 
 def test_a_400_from_a_known_endpoint_names_the_one_that_works(connect):
-    _, log = connect(Reply(400, b"No data"), "http://{}/services/collector?sourcetype=_json")
+    collector, log = connect(Reply(400, b"No data"), "http://{}/services/collector?sourcetype=_json")
     log.emit_numbered(1)
     wait_until(lambda: log.reports, "the failure")
     reason = log.reports_named("shipping_failed")[0]["reason"]
-    assert reason.endswith("use /services/collector/raw?sourcetype=_json") and "gzip" not in reason
+    assert f"use http://{collector.address}/services/collector/raw?sourcetype=" in reason
+    assert "gzip" not in reason
+
+
+@pytest.mark.parametrize(("batch_max_events", "hint"), [(1, "#type=application/json"), (2, "/hec/raw")])
+def test_an_endpoint_for_single_events_is_only_blamed_for_batches(connect, batch_max_events, hint):
+    _, log = connect(Reply(400), "http://{}/api/v1/ingest/json", batch_max_events=batch_max_events)
+    log.emit_numbered(1)
+    wait_until(lambda: log.reports, "the failure")
+    assert hint in log.reports_named("shipping_failed")[0]["reason"]

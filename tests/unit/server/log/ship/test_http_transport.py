@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 from gevent import ssl
 
+from gossip.common.config import log_endpoints
 from gossip.common.config.loader import ConfigError, load_settings
 from gossip.common.config.sinks import parse_sink, sink_display_name
 from gossip.core.redaction import format_setting, redact_secrets
-from gossip.server.log.ship import http_transport
 from gossip.server.log.ship.delivery import explain_failure
 from gossip.server.log.ship.formats import encode_batch
 from gossip.server.log.ship.transports import create_transport
@@ -41,7 +41,7 @@ def deliver(url: str) -> str:
         try:
             transport.deliver(encode_batch(sink, "h", [b"{}\n"]))
         except OSError as error:
-            return explain_failure(error)
+            return explain_failure(error, sink)
     return ""
 
 
@@ -187,7 +187,7 @@ def test_a_tls_failure_names_the_option(serve: StartCollector, tmp_path: Path) -
     named_ca("Ours").issue_cert(HOST).configure_cert(context)
     named_ca("Ours").cert_pem.write_to_path(tmp_path / "ca.pem")
     url = f"otlp+https://{serve(ssl_context=context).address}"
-    assert "set the option ca=FILE" in deliver(url)
+    assert "add the option ?ca=FILE" in deliver(url)
     assert deliver(f"{url}?ca={tmp_path}/ca.pem") == ""
 
 
@@ -210,8 +210,8 @@ def test_a_certificate_of_a_trusted_ca_is_not_blamed_on_the_ca(
 def test_a_port_of_another_protocol_gets_a_hint(monkeypatch: pytest.MonkeyPatch) -> None:
     with scripted_servers() as start:
         url = "otlp+" + start("\0\0\0\4\0\0\0\0\0")  # HTTP/2's first frame
-        assert deliver(url).endswith("not HTTP; if the port expects TLS, use otlp+https://")
-        monkeypatch.setattr(http_transport, "_GRPC_PORT", parse_sink(url).port)
+        assert "not HTTP; if the port expects TLS, use otlp+https://" in deliver(url)
+        monkeypatch.setattr(log_endpoints, "_GRPC_PORT", parse_sink(url).port)
         assert deliver(url).endswith("OTLP over HTTP uses port 4318")
 
 

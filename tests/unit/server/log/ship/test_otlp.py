@@ -111,15 +111,13 @@ def test_unusual_values_and_damaged_lines_are_valid_records(encoding: str) -> No
 
 @given(body=st.binary(max_size=20))
 def test_any_reply_can_be_parsed(body: bytes) -> None:
-    rejected, message = otlp.parse_partial_success(b"\n%c%b" % (len(body), body), otlp.PROTOBUF)
+    rejected, message = otlp.parse_partial_success(b"\n%c%b" % (len(body), body))
     assert rejected >= 0 and isinstance(message, str) and isinstance(otlp.parse_status_message(body), str)
 
 
-@pytest.mark.parametrize(
-    "body", [b"", b"{}", b"OK", b"[]", b'{"partialSuccess":null}', b'{"partialSuccess":{}}']
-)
-def test_a_reply_without_rejections_is_a_success(body: bytes) -> None:
-    assert otlp.parse_partial_success(body, otlp.JSON) == (0, "")
+@pytest.mark.parametrize("reply", [None, b"", {}, [], {"partialSuccess": None}, {"partialSuccess": {}}])
+def test_a_reply_without_rejections_is_a_success(reply: object) -> None:
+    assert otlp.parse_partial_success(reply) == (0, "")
 
 
 @each_encoding

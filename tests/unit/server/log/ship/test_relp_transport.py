@@ -55,12 +55,10 @@ def collector():
 
 
 def explain(collector, timeout_s=60.0):
-    with (
-        closing(create_transport(parse_sink(collector.address))) as transport,
-        pytest.raises(OSError) as caught,
-    ):
+    sink = parse_sink(collector.address)
+    with closing(create_transport(sink)) as transport, pytest.raises(OSError) as caught:
         transport.deliver([b"one", b"two"], timeout_s)
-    return explain_failure(caught.value)
+    return explain_failure(caught.value, sink)
 
 
 @pytest.mark.parametrize(

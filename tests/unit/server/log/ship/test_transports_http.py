@@ -12,8 +12,8 @@ from gevent import socket
 from gevent.monkey import get_original
 
 from gossip.common.config.sinks import parse_sink
+from gossip.server.log.ship.answer_judge import retry_after_s
 from gossip.server.log.ship.delivery import DeliveryError, explain_failure
-from gossip.server.log.ship.http_transport import retry_after_s
 from gossip.server.log.ship.transports import create_transport
 from gossip.server.net.outbound.http_messages import Response
 from tests.support.peers import ON_LOOPBACK
@@ -58,11 +58,12 @@ class RawServer:
 def deliver(talker: RawServer, payload: bytes = b"{}\n") -> str:
     """Deliver a batch, and return the outcome."""
     with talker.running():
-        way = create_transport(parse_sink(f"{talker.url}#gzip=no"))
+        sink = parse_sink(f"{talker.url}#gzip=no")
+        way = create_transport(sink)
         try:
             way.deliver([payload])
         except DeliveryError as error:
-            return explain_failure(error)
+            return explain_failure(error, sink)
         finally:
             way.close()
     return ""
@@ -117,7 +118,7 @@ def test_a_response_sent_before_an_early_close_is_read() -> None:
     ("answer", "advice"),
     [
         (b"301 Moved Permanently\r\nLocation: https://h/in", "should be https://h/in"),
-        (b"415 Unsupported Media Type", "see the option type"),
+        (b"415 Unsupported Media Type", "add the option &type=application/json"),
     ],
 )
 def test_a_failure_caused_by_settings_names_them(answer: bytes, advice: str) -> None:

@@ -1,0 +1,70 @@
+"""Word a change to a sink's URL so that it works as it is written, and reveals no secret.
+
+A fragment such as `#type=text/plain` is no such advice: after `#header=KEY:0123` it becomes part of the key.
+A new scheme is none either, because schemes differ in their options, and in the mark that precedes them.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+from urllib.parse import quote
+
+from msgspec.structs import replace
+
+from gossip.common.config.sinks import Sink
+from gossip.core.redaction import redact_secrets
+from gossip.core.sink_schemes import SCHEMES, SinkFormat, name_http_scheme
+
+_HIDDEN: Final = "…"
+
+
+def format_option(sink: Sink, option: str) -> str:
+    """Return `NAME=VALUE` after the mark that it needs at the end of this sink's URL."""
+    mark = "&" if sink.options else sink.scheme.options_mark
+    return mark + option
+
+
+def advise_option(sink: Sink, option: str) -> str:
+    """Return the advice to append `NAME=VALUE`. That also overrides an earlier value."""
+    return f"add the option {format_option(sink, option)} at the end of the URL"
+
+
+def change_scheme(sink: Sink, kind: str) -> Sink:
+    """Return the sink with another scheme, and without the options and the query that this scheme lacks."""
+    scheme = SCHEMES[kind]
+    allowed = scheme.options if scheme.format == sink.format else scheme.options - {"type"}
+    options = tuple((name, value) for name, value in sink.options if name in allowed)
+    target = sink.target if scheme.options_mark == "#" else sink.path
+    return replace(sink, kind=kind, target=target, options=options)
+
+
+def change_format(sink: Sink, sink_format: SinkFormat) -> Sink:
+    """Return the HTTP sink that posts another format to the same place."""
+    return change_scheme(sink, name_http_scheme(sink_format, is_tls=sink.is_tls))
+
+
+def format_url(sink: Sink, added_query: str = "") -> str:
+    """Return a collector's whole URL, followed by a remark if a secret had to be left out.
+
+    `added_query` has further parameters for the collector. Unlike the sink's own, their values are shown.
+    """
+    host = f"[{sink.host}]" if ":" in sink.host else sink.host
+    user = f"{_HIDDEN}@" if sink.user_and_password else ""
+    port = "" if sink.port == sink.scheme.default_port else f":{sink.port}"
+    # Whatever the new scheme, a path may come from an `http` sink, and hold its token.
+    location = redact_secrets(f"http://{host}{port}{sink.target}").removeprefix("http://")
+    url = f"{sink.kind}://{user}{location}"
+    if added_query:
+        url += ("&" if "?" in location else "?") + added_query
+    if sink.options:
+        url += sink.scheme.options_mark + "&".join(_format_given_option(*each) for each in sink.options)
+    return f"{url} with your own value for each {_HIDDEN}" if _HIDDEN in url else url
+
+
+def _format_given_option(name: str, value: str) -> str:
+    if name == "header":
+        return f"header={value.partition(':')[0]}:{_HIDDEN}"
+    is_pasted_token = name == "authorization" and " " in value  # `Bearer TOKEN` in place of a file
+    if is_pasted_token or redact_secrets(value) != value:
+        return f"{name}={_HIDDEN}"
+    return f"{name}={quote(value, '/:@+', errors='surrogateescape')}"

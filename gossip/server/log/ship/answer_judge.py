@@ -1,0 +1,148 @@
+"""The judge of collectors' answers: what an HTTP response means for a batch. No I/O.
+
+A 2xx status acknowledges a batch, unless the body says otherwise. These rules are frozen, together with the
+table of endpoints in `gossip/common/config/log_endpoints.py`, which supplies the hints.
+"""
+
+from __future__ import annotations
+
+import errno
+import re
+from base64 import b64decode
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from gossip.common.config import log_endpoints
+from gossip.common.config.sinks import Sink
+from gossip.core.redaction import redact_secrets
+from gossip.core.sink_schemes import OTLP_PATH, OTLP_PORT
+from gossip.core.text import printable
+from gossip.server.log.ship import otlp
+from gossip.server.log.ship.delivery import DeliveryError, Receipt
+from gossip.server.log.ship.formats import describe_http_api
+from gossip.server.log.ship.rejection_counts import count_rejected, is_echo, reports_storage
+from gossip.server.net.outbound.http_messages import Response, parse_retry_after
+from gossip.server.net.outbound.response_body import (
+    Body,
+    decode_body,
+    describe_page,
+    is_refusing_page,
+    reports_error,
+)
+
+_QUOTE_MAX_CHARS: Final = 200
+_LOCATION_HINT_MAX_CHARS: Final = 1000
+_RETRY_AFTER_MAX_S: Final = 3600.0
+_SIGN_IN_HINT: Final = "check the path and the credentials in log.sinks, or let the proxy pass this path"
+_SECRETS: Final = re.compile(r"[^\s=&]{8,}")
+
+
+class SentRequest(NamedTuple):
+    """What the judge must know about a request. `credentials` are the headers that may hold a key."""
+
+    sink: Sink
+    credentials: Mapping[str, str]
+    is_gzipped: bool
+    sends_single_events: bool  # always, not only while a refused batch is bisected
+
+
+def judge_answer(request: SentRequest, response: Response, now: float) -> Receipt | OSError:
+    """Return the receipt for a batch, or the error to raise if the batch must be sent again.
+
+    The error is a DeliveryError if an event may have caused it. `now` is the Unix time.
+    """
+    body = decode_body(response)
+    if not 200 <= response.status < 300:
+        return _explain_refusal(request, response, body, now)
+    if response.is_body_broken:
+        return DeliveryError("the answer is not HTTP: its body is broken")
+    sink = request.sink
+    if sink.format == "otlp":
+        is_protobuf = sink.option("type") == otlp.PROTOBUF and not response.body.startswith(b"{")
+        rejected, message = otlp.parse_partial_success(response.body if is_protobuf else body.json)
+        if rejected or message:
+            return Receipt(rejected, _sanitize(request, message))
+    if (api := describe_http_api(sink.format).name) and _is_html(response) and body.line.startswith("<"):
+        hint = log_endpoints.suggest_path(sink)
+        return OSError(errno.EPROTO, f"the answer is a web page, not {api}; {hint}")
+    if is_refusing_page(body.line):
+        page = _sanitize(request, describe_page(body.line)) or "sign-in page"
+        return OSError(errno.EPROTO, f"the answer is a {page}; {_SIGN_IN_HINT}")
+    if rejected := count_rejected(body):
+        return Receipt(rejected, _sanitize(request, body.line))
+    if sink.format != "otlp" and _is_otlp_receiver(sink, response, body):
+        return OSError(errno.EPROTO, f"the collector ignores this format; {log_endpoints.suggest_otlp(sink)}")
+    # A wrong guess would stall the sink, so any sign of storage outweighs an error.
+    if reports_storage(body.json) or not reports_error(body, is_lenient=True) or is_echo(body):
+        return Receipt()
+    return DeliveryError(
+        f"{response.status}, but the answer is an error: {_sanitize(request, body.line)}",
+        status=response.status,
+        hint=log_endpoints.explain_unsuitable_endpoint(sink, sends_single_events=request.sends_single_events),
+    )
+
+
+def retry_after_s(response: Response, now: float) -> float:
+    """Return the delay that a response asks for, at most an hour; 0 if it asks for none."""
+    return min(parse_retry_after(response, now) or 0.0, _RETRY_AFTER_MAX_S)
+
+
+def _explain_refusal(request: SentRequest, response: Response, body: Body, now: float) -> DeliveryError:
+    """Return the error for a response whose status is not 2xx."""
+    text = "" if _is_html(response) else body.line  # an error page adds nothing to the status
+    if otlp.PROTOBUF in response.headers.get("Content-Type", ""):
+        text = otlp.parse_status_message(response.body)
+    status = f"{response.status} {_sanitize(request, response.reason)}"
+    return DeliveryError(
+        ": ".join(filter(None, (status, _sanitize(request, text)))),
+        status=response.status,
+        hint=_find_hint(request, response, body),
+        retry_after_s=retry_after_s(response, now),
+    )
+
+
+def _find_hint(request: SentRequest, response: Response, body: Body) -> str:
+    if 300 <= response.status < 400 and (location := response.headers.get("Location")):
+        return _sanitize(
+            request, log_endpoints.suggest_location(request.sink, location), _LOCATION_HINT_MAX_CHARS
+        )
+    if response.status in (401, 403) and response.redirected_to:
+        host = _sanitize(request, response.redirected_to)
+        return f"credentials are not redirected to {host}: put that host in log.sinks"
+    return log_endpoints.suggest_remedy(
+        request.sink,
+        response.status,
+        body.line,
+        is_gzipped=request.is_gzipped,
+        sends_single_events=request.sends_single_events,
+    )
+
+
+def _is_html(response: Response) -> bool:
+    return "html" in response.headers.get("Content-Type", "").lower()
+
+
+def _is_otlp_receiver(sink: Sink, response: Response, body: Body) -> bool:
+    """Return whether a 2xx response comes from an OTLP receiver, which drops all JSON that is not OTLP."""
+    is_empty_reply = body.line == "{}" and not _is_html(response)
+    if sink.path == OTLP_PATH and (sink.port == OTLP_PORT or is_empty_reply):
+        return True
+    return sink.path.endswith(f"/otlp{OTLP_PATH}") or '"partialSuccess"' in body.line
+
+
+def _sanitize(request: SentRequest, text: str, max_chars: int = _QUOTE_MAX_CHARS) -> str:
+    """Make a collector's text short and printable. Some collectors echo the credential they reject."""
+    sink = request.sink
+    query_values = re.sub(r"[?&]\w+=(?=[^=&])|^\?", " ", sink.target.removeprefix(sink.path))
+    secrets = _SECRETS.findall(" ".join((query_values, *request.credentials.values())))
+    redacted_name = redact_secrets(sink.name)  # an error page may quote the path, with its token
+    secrets += [part for part in sink.path.split("/") if part not in redacted_name]
+    scheme, _, encoded = request.credentials.get("Authorization", "").partition(" ")
+    secrets += encoded.split()  # a token may be shorter than `_SECRETS` expects
+    if scheme == "Basic":
+        with suppress(ValueError):
+            secrets += _SECRETS.findall(b64decode(encoded).decode().partition(":")[2])
+    for secret in secrets:
+        text = text.replace(secret, "…").replace(secret.replace("/", "\\/"), "…")  # as PHP writes JSON
+    return printable(text[:max_chars])
