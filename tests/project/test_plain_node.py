@@ -25,7 +25,7 @@ MODULES = {
     "gossip.common": "",
     "gossip.common.addressing": ANY_MODULE,
     "gossip.common.config": """
-        checks data_dir errors files hooks hostnames lint lists loader log_endpoints receivers secret_file
+        checks data_dir errors files hooks hostnames lint lists loader receivers secret_file
         setting_types shell_operators sinks urls variables
     """,
     "gossip.common.control": "credentials sockets",

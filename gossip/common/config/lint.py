@@ -11,7 +11,6 @@ from pathlib import Path
 from gossip.common.config.checks import find_overflow_warning, find_scope_warnings, parse_check
 from gossip.common.config.hooks import split_event_filter
 from gossip.common.config.loader import SETTINGS, ConfigError, get_setting_value, validate_setting
-from gossip.common.config.log_endpoints import find_unsuitable_endpoints
 from gossip.common.config.receivers import parse_receiver
 from gossip.common.config.shell_operators import find_shell_operator_warning
 from gossip.common.config.sinks import find_misplaced_options
@@ -46,7 +45,10 @@ def find_setting_warnings(settings: Settings, *, is_typed: bool = True) -> Itera
         yield overflow
     yield from _find_command_warnings(settings)
     yield from find_misplaced_options(settings.log.sinks)
-    yield from find_unsuitable_endpoints(settings.log)
+    if settings.log.sinks:  # a plain node need not load the table
+        from gossip.common.config.log_endpoints import find_unsuitable_endpoints
+
+        yield from find_unsuitable_endpoints(settings.log)
     for number, receiver in enumerate(map(parse_receiver, settings.notify.urls), 1):
         yield from (f"notify.urls, item {number}: {warning}" for warning in receiver.warnings)
     if settings.notify.left_after_s >= settings.blacklist.forget_after_s:
