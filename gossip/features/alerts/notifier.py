@@ -9,6 +9,7 @@ a restart does not repeat alerts.
 from __future__ import annotations
 
 import time
+from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain, repeat
@@ -52,11 +53,13 @@ from gossip.features.alerts.scheduler import (
     PendingAlert,
     SenderView,
 )
+from gossip.features.alerts.succession import find_predecessors
 
 _STALL_S = 2.0  # waking this late means that the process was stalled
 _PAUSE_S = 0.1
 _RECONCILE_DELAY_S = 1.0  # many members may change at once
 _STARTUP_S = 20.0  # how long a starting node needs to learn what happened while it was down
+_FOREIGN_CLAIMS_MAX = 1000
 
 
 class _SavedState(Struct):
@@ -72,6 +75,11 @@ class _SavedState(Struct):
     spent: dict[str, list[tuple[Address, bool, Address, int, float]]] = {}
     checks: dict[str, list[str]] = {}
     displaced: dict[str, list[Incident]] = {}
+
+    def list_receivers(self) -> list[str]:
+        """Return the fingerprints of the receivers, without those for their departures."""
+        of_departures = {*map(derive_departure_fingerprint, self.incidents)}
+        return [each for each in self.incidents if each not in of_departures]
 
     def put_incidents(self, fingerprint: str, incidents: Sequence[Incident]) -> None:
         """Store an outbox's incidents. Older versions must not find those of displaced hosts."""
@@ -123,6 +131,11 @@ class Notifier:
         # Both are keyed by the receiver's fingerprint.
         self._outboxes: dict[str, _Outbox] = {}
         self._departure_outboxes: dict[str, _Outbox] = {}
+        # The claims about receivers that this node lacks, each with its fingerprint, sender and arrival. A
+        # change of the settings reaches the nodes one by one, and the first may already have sent an alert.
+        self._foreign_claims: deque[tuple[str, Address, DeliveryClaim, Instant]] = deque(
+            maxlen=_FOREIGN_CLAIMS_MAX
+        )
         self._left_after_s = 0.0
         self._departure_timer: Greenlet | None = None
         try:
@@ -140,34 +153,60 @@ class Notifier:
         return [outbox.scheduler.incidents for outbox in self._outboxes.values()]
 
     def configure(self, urls: Sequence[str], left_after_s: float = 0.0) -> None:
-        """Start and stop outboxes to match the [notify] settings. Unchanged receivers keep their state."""
+        """Start and stop outboxes to match the [notify] settings. See `succession` for who keeps what."""
         wanted = (
             dict(zip(fingerprint_receivers(tuple(urls)).split(FINGERPRINT_SEPARATOR), urls, strict=True))
             if urls
             else {}
         )
         self._left_after_s = left_after_s
-        self._update_outboxes(self._outboxes, wanted, is_departure=False)
-        self._update_outboxes(self._departure_outboxes, wanted if left_after_s else {}, is_departure=True)
+        before = {receiver: outbox.url for receiver, outbox in self._outboxes.items()}
+        predecessors = find_predecessors(before or dict.fromkeys(self._saved.list_receivers(), ""), wanted)
+        self._update_outboxes(self._outboxes, wanted, predecessors, is_departure=False)
+        self._update_outboxes(
+            self._departure_outboxes, wanted if left_after_s else {}, predecessors, is_departure=True
+        )
+        self._saved = _SavedState(at=self._saved.at)  # the rest would be stale by the next change
         self._reconcile()
 
     def _update_outboxes(
-        self, outboxes: dict[str, _Outbox], wanted: Mapping[str, str], *, is_departure: bool
+        self,
+        outboxes: dict[str, _Outbox],
+        wanted: Mapping[str, str],
+        predecessors: Mapping[str, str],
+        *,
+        is_departure: bool,
     ) -> None:
-        """Start and stop `outboxes` to match the `wanted` URLs, which are keyed by fingerprint."""
+        """Start and stop `outboxes` to match the `wanted` URLs. All keys are receivers' fingerprints."""
+        stopped = {}
         for receiver, outbox in list(outboxes.items()):
             if wanted.get(receiver) != outbox.url:
-                outbox.greenlet.kill()
-                del outboxes[receiver]
+                outbox.greenlet.kill(block=False)  # an event during a wait would reach no outbox
+                stopped[receiver] = outboxes.pop(receiver)
         for receiver, url in wanted.items():
-            if receiver not in outboxes:
-                backoff = self._outboxes[receiver].backoff if is_departure else ReceiverBackoff()
-                outbox = _Outbox(self._node, receiver, url, backoff, is_departure=is_departure)
-                outboxes[receiver] = outbox
-                known = self._saved.pop_incidents(outbox.fingerprint)
-                if known is None:
-                    known = self._incidents_from_tombstones(is_departure=is_departure)
-                outbox.scheduler.restore(known, self._saved.pop_charges(outbox.fingerprint), _now())
+            if receiver in outboxes:
+                continue
+            backoff = self._outboxes[receiver].backoff if is_departure else ReceiverBackoff()
+            outbox = _Outbox(self._node, receiver, url, backoff, is_departure=is_departure)
+            outboxes[receiver] = outbox
+            for fingerprint, sender, claim, received in self._foreign_claims:
+                if fingerprint == outbox.fingerprint:
+                    outbox.scheduler.incidents.record_claim(sender, claim, received)
+            predecessor = predecessors.get(receiver, "")
+            if predecessor in stopped:
+                outbox.take_over(stopped[predecessor])
+            else:
+                self._restore_outbox(outbox, predecessor, is_departure=is_departure)
+
+    def _restore_outbox(self, outbox: _Outbox, predecessor: str, *, is_departure: bool) -> None:
+        """Give a new outbox what was saved for the receiver with the fingerprint `predecessor`, if any."""
+        key = derive_departure_fingerprint(predecessor) if is_departure else predecessor
+        known = self._saved.pop_incidents(key)
+        if known is None:
+            known = self._incidents_from_tombstones(is_departure=is_departure)
+        elif key != outbox.fingerprint:
+            _forget_unconfirmed(known)
+        outbox.scheduler.restore(known, self._saved.pop_charges(key), _now())
 
     def _incidents_from_tombstones(self, *, is_departure: bool) -> list[Incident]:
         """Return a reported incident for each dead or overdue member, for an outbox with no saved state.
@@ -239,11 +278,8 @@ class Notifier:
         """Update the incidents from a host change or another event. Does not block."""
         now = _now()
         if isinstance(event, ev.AlertNoticeReceived):
-            parsed = claims.parse_claim(event.name.removeprefix(INTERNAL_NAME_PREFIX), event.text)
-            for outbox in self._all_outboxes:
-                if parsed is not None and parsed[0] == outbox.fingerprint:
-                    outbox.scheduler.incidents.record_claim(event.sender, parsed[1], now)
-                    outbox.wakeup.set()
+            if parsed := claims.parse_claim(event.name.removeprefix(INTERNAL_NAME_PREFIX), event.text):
+                self._record_claim(event.sender, *parsed, now)
         elif self._recorder.handle_event(event, now):
             for outbox in self._outboxes.values():
                 outbox.wakeup.set()
@@ -251,6 +287,14 @@ class Notifier:
                 for outbox in self._departure_outboxes.values():
                     outbox.scheduler.incidents.displace(host)
             self._schedule_reconcile()
+
+    def _record_claim(self, sender: Address, fingerprint: str, claim: DeliveryClaim, now: Instant) -> None:
+        for outbox in self._all_outboxes:
+            if outbox.fingerprint == fingerprint:
+                outbox.scheduler.incidents.record_claim(sender, claim, now)
+                outbox.wakeup.set()
+                return
+        self._foreign_claims.append((fingerprint, sender, claim, now))
 
     def _finish_startup(self) -> None:
         """Presume that peers that stayed up have reported what happened while this node was down.
@@ -310,6 +354,16 @@ class Notifier:
             self._departure_timer = gevent.spawn_later(next_in_s, self._schedule_reconcile)
 
 
+def _forget_unconfirmed(incidents: Iterable[Incident]) -> None:
+    """Count the open incidents as unreported if a former URL has confirmed none of their alerts.
+
+    A wrong port or scheme often leads to a server that accepts the request and then hangs up.
+    """
+    for each in incidents:
+        if each.recovered_at is None and not any(sent.is_confirmed for sent in each.deliveries.values()):
+            each.forget_deliveries(each.detected_at)  # the turns go on, so that all nodes agree on them
+
+
 def _startup_remaining_s(members: Sequence[MemberView]) -> float:
     """Return the seconds left in the start-up period of this node, which is `members[0]`."""
     return max(0.0, (members[0].started or 0) + _STARTUP_S - time.time())
@@ -337,6 +391,17 @@ class _Outbox:
         self.is_idle.set()
         self.backoff = backoff
         self.greenlet = gevent.spawn(self._run)
+
+    def take_over(self, predecessor: _Outbox) -> None:
+        """Continue with the incidents and budgets of a stopped outbox, and with its received claims."""
+        now = _now()
+        incidents, charges = predecessor.scheduler.snapshot(now)
+        received = [*predecessor.scheduler.incidents.claims]
+        if self.url != predecessor.url:
+            received = [each for each in received if each[-1].is_confirmed]
+            _forget_unconfirmed(incidents)
+        self.scheduler.restore(incidents, charges, now)
+        self.scheduler.incidents.claims.extend(received)
 
     def _run(self) -> None:
         """Poll the scheduler whenever it is due or `wakeup` is set, until the greenlet is killed."""

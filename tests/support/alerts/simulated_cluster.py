@@ -21,7 +21,6 @@ from gossip.core.effects import Instant
 from gossip.core.views.history import History
 from gossip.core.views.models import HistoryEntry
 from gossip.core.wire.address import Address
-from gossip.core.wire.record import fingerprint_receivers
 from gossip.features.alerts import notifier as notifier_module
 from gossip.features.alerts.formatting import compose_alert
 from gossip.features.alerts.notifier import Notifier
@@ -39,7 +38,8 @@ _CHAT = "exec:true"
 class AlertingCluster:
     """Nodes named m1, m2 and so on, in racks of four. `posts` lists the alerts received, with their times.
 
-    `left_after_s` gives that setting by node number.
+    `left_after_s` gives that setting by node number. A receiver whose URL is in `refusing` gets no alert.
+    One in `mute` hangs up without a response. `received` lists the kinds of alerts by URL.
     """
 
     def __init__(
@@ -53,6 +53,9 @@ class AlertingCluster:
         self.left_after_s = {self.address(number): each for number, each in (left_after_s or {}).items()}
         self.world = SimulatedWorld(seed)
         self.posts: list[tuple[float, str]] = []
+        self.refusing: set[str] = set()
+        self.mute: set[str] = set()
+        self.received: dict[str, list[str]] = {}
         self.nodes: dict[Address, SimulatedNode] = {}
         self.names = names
         self._patch = monkeypatch
@@ -140,6 +143,14 @@ class AlertingCluster:
         checks = {name: {"run": "exec:true", "affects": (*scope,)} for name, scope in scopes.items()}
         live.current = replace(live.current, checks=checks)
 
+    def set_receivers(self, number: int, *urls: str, is_running: bool = True) -> None:
+        """Change a node's `notify.urls`, by a reload or else for its next start."""
+        actor = self.world.nodes[self.address(number)]
+        actor.settings = replace(actor.settings, notify=replace(actor.settings.notify, urls=urls))
+        if is_running:
+            self.do(number, "apply_settings", actor.settings)
+            self.nodes[actor.address].notifier.configure(urls, self.left_after_s.get(actor.address, 0.0))
+
     def do(self, number: int, what: str, *args: Any) -> None:
         actor = self.world.nodes[self.address(number)]
         self.world.apply_output(actor, getattr(actor.node, what)(*args, self.world.read_clock(actor)))
@@ -183,7 +194,7 @@ class SimulatedNode(FakeNodeApi):
         self.history = History(actor.address, last_record_of, self.now.wall, [*entries])
         site._patch.setattr(notifier_module, "_Outbox", Outbox)
         self.notifier = Notifier(self, saved)
-        self.notifier.configure([_CHAT], site.left_after_s.get(self.address, 0.0))
+        self.notifier.configure(actor.settings.notify.urls, site.left_after_s.get(self.address, 0.0))
 
     @property
     def now(self) -> Instant:
@@ -242,7 +253,9 @@ class SimulatedNode(FakeNodeApi):
             (_, alert), outbox.sending = outbox.sending, None
             members = self.members()
             alert = outbox.scheduler.refresh(alert, self.now, outbox._cluster_view(members))
-            if alert is not None:
+            if alert is not None and outbox.url in self._site.mute:
+                outbox._broadcast_claim(outbox.scheduler.record_sent(alert, self.now, is_confirmed=False))
+            elif alert is not None and outbox.url not in self._site.refusing:
                 tombstones = notifier_module.filter_former_members(self.blacklist())
                 context = notifier_module.AlertContext(
                     members, self.now.wall, tombstones, lambda each: self.explain(each).history
@@ -250,13 +263,13 @@ class SimulatedNode(FakeNodeApi):
                 message = compose_alert(alert, context)
                 if message.fields["machines"]:
                     self._site.post(self, alert, message.text)
+                    self._site.received.setdefault(outbox.url, []).append(alert.kind)
                 outbox._broadcast_claim(outbox.scheduler.record_sent(alert, self.now, is_confirmed=True))
 
 
 class Outbox(notifier_module._Outbox):
     def __init__(self, node: Any, receiver: str, url: str, backoff: Any, *, is_departure: bool) -> None:
         super().__init__(node, receiver, url, backoff, is_departure=is_departure)
-        assert receiver == fingerprint_receivers((_CHAT,))
         self.sending: tuple[float, Any] | None = None
 
     def _send(self, alert: Any) -> None:

@@ -188,6 +188,19 @@ def test_a_running_node_logs_why_the_receiver_refused_an_alert(spawn: Spawn) -> 
     assert not node.events("people_told") and SECRET not in node.log() and "Traceback" not in node.log()
 
 
+def test_a_corrected_port_gets_the_alert_of_the_open_outage(spawn: Spawn) -> None:
+    with scripted_servers() as start:
+        wrong, right = start("HTTP/1.1 404 x\nContent-Length: 0\n\n"), start(OK)
+        more = settings(notify__urls=wrong, checks__web="exec:false", health__startup_s=0, health__every_s=1)
+        node = spawn(Node, *free_ports(1), *more)
+        node.wait_event("people_not_told")
+        assert "was not delivered" in "".join(node.ask("status"))
+        node.ask(f"set notify.urls {right}")
+        (alert,) = node.wait_event("people_told")
+        assert "Health check web has been failing" in alert["text"]
+        assert "was not delivered" not in "".join(node.ask("status"))
+
+
 class NotifyingNode(FakeNodeApi):
     """A node that has just started, with a member table that tests can change."""
 

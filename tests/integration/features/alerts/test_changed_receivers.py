@@ -1,0 +1,108 @@
+"""What each receiver gets when `notify.urls` changes during an outage, in simulated clusters."""
+
+import pytest
+
+from tests.support.alerts.simulated_cluster import AlertingCluster
+
+RIGHT = "https://chat.example/hook"
+OTHER = "https://chat.example/other"
+WRONG = "https://chat.example/typo"
+MISTAKES = [
+    WRONG,
+    f"{RIGHT}#header=Authorization:expired",
+    "https://chat.example:8443/hook",
+    "http://chat.example/hook",
+    "https://caht.example/hook",
+]
+
+
+def change(site, *urls, pause_s=0):
+    """Give all nodes these receivers, one node after the other."""
+    for number in range(1, len(site.nodes) + 1):
+        site.set_receivers(number, *urls)
+        site.wait(pause_s)
+
+
+def start_outage(monkeypatch, size, *urls, refusing=(), mute=()):
+    site = AlertingCluster(monkeypatch, size)
+    site.refusing = {*refusing}
+    site.mute = {*mute}
+    change(site, *urls)
+    site.wait(10)
+    site.fail(1, shop="HTTP 500")
+    site.wait(70)
+    return site
+
+
+def end_outage(site):
+    """Return the failure and recovery alerts of each receiver."""
+    site.wait(100)
+    site.fail(1, shop=None)
+    site.wait(100)
+    return {url: [kind for kind in kinds if kind != "again"] for url, kinds in site.received.items()}
+
+
+@pytest.mark.parametrize(("size", "pause_s"), [(1, 0), (2, 0), (4, 0), (4, 20)])
+@pytest.mark.parametrize("wrong", MISTAKES)
+def test_a_corrected_receiver_gets_the_open_alert_once(monkeypatch, size, pause_s, wrong):
+    site = start_outage(monkeypatch, size, wrong, refusing=[wrong])
+    change(site, RIGHT, pause_s=pause_s)
+    assert end_outage(site) == {RIGHT: ["lost", "back"]}
+
+
+@pytest.mark.parametrize("wrong", MISTAKES)
+def test_a_restart_corrects_a_receiver_as_a_reload_does(monkeypatch, wrong):
+    site = AlertingCluster(monkeypatch, 2)
+    site.refusing = {wrong}
+    change(site, wrong)
+    site.kill(2)
+    site.wait(70)
+    site.stop(1)
+    site.set_receivers(1, RIGHT, is_running=False)
+    site.revive(1)
+    site.wait(250)
+    assert site.received == {RIGHT: ["lost"]}
+
+
+@pytest.mark.parametrize(("size", "pause_s"), [(1, 0), (3, 0), (3, 40)])
+@pytest.mark.parametrize("wrong", [WRONG, "http://chat.example:443/hook"])
+def test_a_url_that_never_confirmed_the_alert_has_not_received_it(monkeypatch, size, pause_s, wrong):
+    site = start_outage(monkeypatch, size, wrong, mute=[wrong])
+    change(site, RIGHT, pause_s=pause_s)
+    assert end_outage(site) == {RIGHT: ["lost", "back"]}
+
+
+@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize("former", MISTAKES)
+def test_the_replacement_of_a_working_receiver_gets_only_the_recovery(monkeypatch, size, former):
+    site = start_outage(monkeypatch, size, former)
+    change(site, RIGHT)
+    assert end_outage(site) == {former: ["lost"], RIGHT: ["back"]}
+
+
+@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize("urls", [(RIGHT, OTHER), (OTHER, RIGHT)])
+def test_an_added_receiver_changes_nothing_for_another_on_its_host(monkeypatch, size, urls):
+    site = start_outage(monkeypatch, size, RIGHT)
+    change(site, *urls)
+    assert end_outage(site) == {RIGHT: ["lost", "back"]}
+
+
+@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize("wrong", [WRONG, "https://chat.example:8443/hook"])
+@pytest.mark.parametrize("urls", [(RIGHT, OTHER), (OTHER, RIGHT)])
+def test_only_the_corrected_one_of_two_receivers_gets_the_open_alert(monkeypatch, size, wrong, urls):
+    site = start_outage(monkeypatch, size, wrong, OTHER, refusing=[wrong])
+    change(site, *urls)
+    assert end_outage(site) == {RIGHT: ["lost", "back"], OTHER: ["lost", "back"]}
+
+
+def test_a_corrected_receiver_hears_of_a_host_that_has_not_returned(monkeypatch):
+    site = AlertingCluster(monkeypatch, 2, left_after_s={1: 30})
+    site.refusing = {WRONG}
+    change(site, WRONG)
+    site.stop(2)
+    site.wait(70)
+    site.set_receivers(1, RIGHT)
+    site.wait(60)
+    assert site.received == {RIGHT: ["lost"]}
