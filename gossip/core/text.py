@@ -21,6 +21,7 @@ _RTL_WORD = r"[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc\U00010800-\U00010fff\U000
 _RTL_RUN = rf"{_RTL_WORD}(?:[ ._-]{_RTL_WORD})*"
 _SURROGATE = r"[\ud800-\udfff]"  # Python's stand-ins for bytes that are not valid UTF-8
 MAX_CAUSE_CHARS = 400  # of the cause of a problem, on the host that has the problem
+_PATH_CHARS = 20  # what a reason keeps of a path if its words must be cut too
 TAG_SEPARATORS = ",;&"  # users put them between tags, but they are valid in a value
 _SECOND_TAG = re.compile(rf"(?:[{TAG_SEPARATORS}]\s*|\s+)(?=[A-Za-z][\w.-]*=)")
 
@@ -57,6 +58,32 @@ def shorten_middle(text: str, limit: int) -> str:
     head = (limit - 3) // 2
     tail = limit - 3 - head
     return f"{escaped[:head]}...{escaped[len(escaped) - tail :]}"
+
+
+def shorten_reason(text: str, limit: int) -> str:
+    """Like `shorten_middle`, but cut the longest path or URL first, so that the cause stays in whole words.
+
+    A path keeps its end, which has the file's name. A URL keeps its beginning too, for the host.
+    """
+    escaped = printable(text)
+    excess = len(escaped) - limit
+    path = max(filter(_is_like_path, escaped.split()), key=len, default="")
+    if excess <= 0 or len(path) <= _PATH_CHARS:
+        return shorten_middle(escaped, limit)
+    size = len(path) - excess
+    if size < len("..."):
+        size = _PATH_CHARS
+    if "://" in path:
+        short = shorten_middle(path, size)
+    else:
+        end = path[len(path) - size + len("...") :]
+        short = "..." + end[max(0, end.find("/")) :]
+    return shorten_middle(escaped.replace(path, short), limit)
+
+
+def _is_like_path(word: str) -> bool:
+    """Return whether a word is a path or URL, and not a sentence in a script that has no spaces."""
+    return "/" in word and word[: word.index("/")].isascii()
 
 
 def _escape_character(character: str) -> str:

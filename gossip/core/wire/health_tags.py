@@ -30,7 +30,7 @@ from urllib.parse import quote, unquote_plus
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gossip.core.text import normalize_text, printable, shorten_middle
+from gossip.core.text import normalize_text, printable, shorten_reason
 from gossip.core.wire.problem_names import parse_problem_name
 
 UNHEALTHY_TAG: Final = "gossipd.ill"
@@ -251,7 +251,7 @@ def _encode_summary(failure: HealthFailure, size: int) -> dict[str, str]:
         reason = printable(normalize_text(why))
         head = summary.removesuffix(reason)
         if head != summary and size - len(head) >= _MIN_REASON_CHARS:
-            summary = head + shorten_middle(reason, size - len(head))
+            summary = head + shorten_reason(reason, size - len(head))
             break
     return {UNHEALTHY_TAG: f"{failure.since} {printable(summary, MAX_REASON_CHARS)[:size].rstrip(':; ')}"}
 
@@ -264,7 +264,7 @@ def _encode_failing_tag(failure: HealthFailure, named: int, sizes: Mapping[str, 
     start = 0 if failure.is_advisory else failure.since
 
     def encode_row(check: FailingCheck, *flags: str) -> str:
-        reason = shorten_middle(normalize_text(check.why), sizes[check.name]) if check.name in sizes else ""
+        reason = shorten_reason(normalize_text(check.why), sizes[check.name]) if check.name in sizes else ""
         row = ",".join([escape_field(check.name), str(check.since - start), escape_field(reason), *flags])
         if check.affects is None:
             return row

@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from gossip.core.text import normalize_text, shorten_middle
+from gossip.core.text import normalize_text, shorten_reason
 from gossip.core.wire.health_tags import (
     ADVISORY,
     FAILING_TAG,
@@ -68,7 +68,7 @@ def _append_rows(tags: Mapping[str, str], problems: Sequence[FailingCheck], size
     rows = [tags[FAILING_TAG]] if FAILING_TAG in tags else []
     for problem in problems:
         if size:
-            reason = shorten_middle(normalize_text(problem.why), size)
+            reason = shorten_reason(normalize_text(problem.why), size)
         else:
             reason = _UNCONFIRMED_MARK if problem.why == UNCONFIRMED else ""
         offset = max(0, problem.since - start)

@@ -447,9 +447,10 @@ class Follower:
         except BrokenPipeError:
             raise
         except UnreadableError as error:
-            raise FollowError(f"{path}: {error}") from None
+            raise FollowError(str(error), location=str(path)) from None
         except OSError as error:
-            raise FollowError(f"{self._args.output}: cannot be written ({error.strerror or error})") from None
+            cause = f"cannot be written ({error.strerror or error})"
+            raise FollowError(cause, location=self._args.output) from None
         if path is not None and self._validator is None:
             UnprovenMark(path, ()).clear()  # left by a run with `--validate`
         return is_new

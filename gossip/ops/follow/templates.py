@@ -83,7 +83,7 @@ class _Loader(jinja2.FileSystemLoader):
         elif (tags := text.count("{%") + text.count("{{")) > _TAGS_MAX:
             problem = f"{tags} tags; expected at most {_TAGS_MAX}"
         if problem:
-            raise TemplateError(f"{printable(str(path))}: {problem}")
+            raise TemplateError(problem, location=printable(str(path)))
         return text, str(path), lambda: path.is_file() and path.stat().st_mtime_ns == changed_at
 
 
@@ -182,10 +182,7 @@ class Template:
             frames = extract_tb(error.__traceback__)
             lines = [f"{each.filename}:{each.lineno}" for each in frames if not each.filename.endswith(".py")]
             location = lines[-1] if lines else location
-        location = printable(location)
-        message = printable(message, 300)
-        # Without the directory, because a health check's reason has little room.
-        return TemplateError(f"{location}: {message}", summary=f"{Path(location).name}: {message}")
+        return TemplateError(printable(message, 300), location=printable(location))
 
 
 def strip_managed_blocks(text: str) -> str:

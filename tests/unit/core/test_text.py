@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.core.redaction import redact_secrets
-from gossip.core.text import escape_invisible, format_significant, isolate_rtl, printable
+from gossip.core.text import escape_invisible, format_significant, isolate_rtl, printable, shorten_reason
 
 
 @given(st.text(), st.integers(4, 50))
@@ -15,6 +15,32 @@ def test_printable_is_printable_and_cut(text: str, limit: int) -> None:
     shown = printable(text, limit)
     assert shown.isprintable()
     assert len(shown) <= limit
+
+
+@given(st.text("ab/: \n\u65e5", max_size=200), st.integers(4, 100))
+def test_a_reason_never_exceeds_its_limit(text: str, limit: int) -> None:
+    assert len(shorten_reason(text, limit)) <= limit
+
+
+@pytest.mark.parametrize(
+    ("text", "short"),
+    [
+        ("disk full: /etc/nginx/conf.d/shop.conf", "disk full: /etc/nginx/conf.d/shop.conf"),
+        ("the disk is full: /etc/nginx/conf.d/shop.conf", "the disk is full: .../conf.d/shop.conf"),
+        ("/etc/nginx/conf.d/shop.conf: the disk is full", ".../conf.d/shop.conf: the disk is full"),
+        (
+            "the disk has no space left for it: /etc/nginx/conf.d/shop.conf",
+            "the disk has no space left for it: ...nf",
+        ),
+        (
+            "HTTP 302 to https://shop.example.org/login/by/password",
+            "HTTP 302 to https://shop...n/by/password",
+        ),
+        ("a cause without a path is cut in its middle", "a cause without a ...s cut in its middle"),
+    ],
+)
+def test_a_cut_falls_on_the_path(text: str, short: str) -> None:
+    assert shorten_reason(text, 40) == short
 
 
 def test_printable_keeps_what_is_and_escapes_the_rest() -> None:

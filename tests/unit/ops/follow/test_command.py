@@ -10,14 +10,17 @@ from contextlib import suppress
 from itertools import count
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
+from gossip.features.alerts.formatting import escape_for_chat
 from gossip.ops.follow import command as follow
 from gossip.ops.follow import exec_command as follow_command
 from gossip.ops.follow.command import FollowError
 from gossip.ops.follow.exec_command import ExecError, run_command
 from gossip.ops.follow.output_file import write_file
+from tests.support.alerts.simulated_cluster import AlertingCluster
 from tests.support.follow_bench import OWN, THREE, TWO, Bench, EndOfScript, ScriptedConnection, look
 from tests.support.hosts.network import find_skip_reason
 from tests.support.polling import wait_until
@@ -172,7 +175,7 @@ def test_the_marker_shows_a_template_error_until_its_repair(tmp_path):
     bench.show(look(TWO))
     bench.template.write_text("{{ nobody }}")
     bench.show(look(TWO))
-    assert marker.read_text().startswith("# t.j2:1: 'nobody' is undefined")
+    assert marker.read_text().startswith(f"# 'nobody' is undefined: {bench.template}:1")
     restarted = Bench(tmp_path)  # with a good template
     restarted.show(look(incomplete="joining"))
     assert marker.exists()
@@ -325,6 +328,35 @@ def test_a_mounted_file_is_written_in_place(tmp_path: Path) -> None:
     subprocess.run(entering, cwd=ROOT, check=True, timeout=60)
     assert (tmp_path / "outside").read_text() == "short\n"
     assert sorted(path.name for path in tmp_path.iterdir()) == ["hosts", "outside"]
+
+
+@pytest.mark.parametrize(
+    ("fault", "cause", "file"),
+    [
+        ("full disk", "cannot be written (No space left on device)", "/out"),
+        ("large file", "longer than 1 bytes, which is the limit", "/out"),
+        ("", "is empty, as after a failed save", "/t.j2"),
+        ("{{ node.tags.http }}", "'dict object' has no attribute 'http'", "/t.j2:1"),
+    ],
+)
+def test_an_alert_has_the_whole_cause_and_then_the_file(tmp_path, monkeypatch, fault, cause, file):
+    directory = tmp_path / ("long" * 20)
+    directory.mkdir()
+    bench = Bench(directory)
+    bench.path.write_text("before")
+    if fault == "full disk":
+        monkeypatch.setattr(follow, "write_file", Mock(side_effect=OSError(28, "No space left on device")))
+    elif fault == "large file":
+        monkeypatch.setattr(follow, "OUTPUT_MAX", 1)
+    else:
+        bench.template.write_text(fault)
+        os.utime(bench.template, (0, 0))
+    bench.show(look(TWO))
+    site = AlertingCluster(monkeypatch, 2)
+    site.fail(2, upstream=f"follow: {bench.follower._marker.problem}")
+    site.wait(20)
+    (text,) = site.chat()
+    assert escape_for_chat(f"follow: {cause}: ...{file}", 80) in text
 
 
 def test_a_file_that_cannot_be_written_is_one_line(tmp_path: Path) -> None:
