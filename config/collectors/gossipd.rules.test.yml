@@ -336,6 +336,26 @@ tests:
               description: "Once the certificate expires, all other nodes will reject this node."
               do: "Replace the certificate files and run `reload`."
 
+  - name: an expiring CA
+    interval: 1m
+    input_series:
+      - {series: 'gossipd_tls_ca_expiry_timestamp_seconds{job="gossipd",instance="a",subject="CN=Root"}', values: "1123500x60"}
+      - {series: 'gossipd_tls_ca_start_timestamp_seconds{job="gossipd",instance="a",subject="CN=Root"}', values: "-300000000x60"}
+      - {series: 'gossipd_tls_ca_expiry_timestamp_seconds{job="gossipd",instance="b",subject="CN=Root"}', values: "1123500x60"}
+      - {series: 'gossipd_tls_ca_start_timestamp_seconds{job="gossipd",instance="b",subject="CN=Root"}', values: "-300000000x60"}
+      - {series: 'gossipd_tls_ca_expiry_timestamp_seconds{job="gossipd",instance="a",subject="CN=Daily"}', values: "28800x60"}
+      - {series: 'gossipd_tls_ca_start_timestamp_seconds{job="gossipd",instance="a",subject="CN=Daily"}', values: "-57600x60"}
+    alert_rule_test:
+      - {alertname: GossipdCaExpires, eval_time: 4m, exp_alerts: []}
+      - alertname: GossipdCaExpires
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: gossipd, subject: CN=Root}
+            exp_annotations:
+              summary: "The certificate of the CA CN=Root expires in 12d 23h 55m 0s"
+              description: "Once the certificate expires, all nodes that depend on this CA will be rejected."
+              do: "Renew the CA's certificate in `tls.ca` or `tls.cert`, and run `reload`, on every host that has it."
+
   - name: the log
     interval: 1m
     input_series:

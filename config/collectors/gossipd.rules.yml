@@ -191,6 +191,19 @@ groups:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: "Once the certificate expires, all other nodes will reject this node."
           do: "Replace the certificate files and run `reload`."
+      - alert: GossipdCaExpires
+        # The same limits, by the CA's own lifetime. All nodes that depend on a CA share one alert.
+        expr: >-
+          min by (job, subject) (
+          gossipd_tls_ca_expiry_timestamp_seconds - time() < 13 * 86400
+          unless
+          12 * (gossipd_tls_ca_expiry_timestamp_seconds - time())
+          > (gossipd_tls_ca_expiry_timestamp_seconds - gossipd_tls_ca_start_timestamp_seconds <= 60 * 86400))
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of the CA {{ $labels.subject }} expires in {{ $value | humanizeDuration }}"
+          description: "Once the certificate expires, all nodes that depend on this CA will be rejected."
+          do: "Renew the CA's certificate in `tls.ca` or `tls.cert`, and run `reload`, on every host that has it."
 
       # Logging.
       - alert: GossipdLogDropped

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
+
 from msgspec.structs import replace
 from prometheus_client import generate_latest
 from prometheus_client.parser import text_string_to_metric_families
@@ -9,7 +11,12 @@ from prometheus_client.parser import text_string_to_metric_families
 from gossip.common.presentation.service_report import ServiceReport
 from gossip.core.settings import LiveSettings, NodeSettings, Settings
 from gossip.features.http.metrics import EventMetrics, StateMetrics, build_registry
+from gossip.server.net.tls.certificates import Certificate
 from tests.support.fake_node import FakeNodeApi
+
+CA = Certificate(
+    "CN=Root", "CN=Root", frozenset(), (), False, *(datetime.fromtimestamp(at, UTC) for at in (1.3e9, 1.6e9))
+)
 
 
 class FakeShipping:
@@ -36,6 +43,7 @@ def make_state_metrics(
         lambda: shipping,
         lambda: 1.5e9,
         certificate_start=lambda: 1.4e9,
+        issuers=lambda: [CA],
         services=lambda: [ServiceReport("shop", "", 1, 1, "", [None, None])],
     )
 

@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 from functools import cache
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import trustme
 from cryptography import x509
@@ -115,6 +115,46 @@ def ca_with_subject(
     )
     key_pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     return trustme.CA.from_pem(cert.public_bytes(Encoding.PEM), key_pem)
+
+
+class Issued(NamedTuple):
+    cert: x509.Certificate
+    key: EllipticCurvePrivateKey
+
+
+def issue(
+    subject: str,
+    parent: Issued | None = None,
+    *,
+    days: tuple[float, float] = (-300, 300),
+    key_of: Issued | None = None,
+    is_ca: bool = True,
+) -> Issued:
+    """Return a certificate for loopback. `days` are its start and end, counted from now."""
+    key = key_of.key if key_of else generate_private_key(SECP256R1())
+    name = x509.Name.from_rfc4514_string(subject)
+    issuer, signer = (parent.cert.subject, parent.key) if parent else (name, key)
+    start, end = (NOW + timedelta(each) for each in days)
+    builder = x509.CertificateBuilder(issuer, name, key.public_key(), x509.random_serial_number(), start, end)
+    for extension in (
+        x509.BasicConstraints(ca=is_ca, path_length=None),
+        x509.SubjectAlternativeName([x509.IPAddress(ip_address(HOST))]),
+        x509.SubjectKeyIdentifier.from_public_key(key.public_key()),
+        x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()),
+    ):
+        builder = builder.add_extension(extension, critical=False)
+    return Issued(builder.sign(signer, hashes.SHA256()), key)
+
+
+def write_chain(directory: Path, chain: list[Issued], cas: list[Issued]) -> TlsSettings:
+    """Write the three files, with exactly these certificates."""
+    settings = write_tls_files(directory)
+    Path(settings.key).write_bytes(
+        chain[0].key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    )
+    for path, certificates in ((settings.cert, chain), (settings.ca, cas)):
+        Path(path).write_bytes(b"".join(each.cert.public_bytes(Encoding.PEM) for each in certificates))
+    return settings
 
 
 def trust_also(settings: TlsSettings, *cas: trustme.CA) -> None:

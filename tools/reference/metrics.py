@@ -52,6 +52,7 @@ def _collect_families() -> Iterator[Metric]:
         shipping=lambda: [thing],
         certificate_start=float,
         certificate_expiry=float,
+        issuers=lambda: [MagicMock(subject=_ANY)],
         problems=lambda: [thing],
         services=lambda: [thing],
     ).collect()

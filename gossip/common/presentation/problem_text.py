@@ -66,9 +66,15 @@ _TEMPLATES: Final[Mapping[AnnouncedKind, ProblemText]] = {
         "the settings load again",
     ),
 }
+_EXPIRING_CA: Final = ProblemText(
+    "the certificate of {} is about to expire",
+    "renew that CA's certificate in tls.ca or tls.cert, and run `gossipd reload`, on every host that has it",
+    "the certificate of {} is no longer about to expire",
+)
 
 
 def describe_problem(name: ProblemName, escape: Callable[[str, int], str] = printable) -> ProblemText:
     """Return the words for a problem. `escape` makes its subject safe to show."""
     subject = escape(name.subject, _SUBJECT_CHARS_MAX)
-    return ProblemText(*(template.format(subject) for template in _TEMPLATES[name.kind]))
+    templates = _EXPIRING_CA if name.is_about_ca else _TEMPLATES[name.kind]
+    return ProblemText(*(template.format(subject) for template in templates))

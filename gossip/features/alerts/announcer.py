@@ -55,6 +55,7 @@ class ProblemAnnouncer:
         self._sightings: dict[tuple[str, str | None], _Sighting] = {}
         for each in node.check_state.problems:
             self._await_rediscovery(each)
+            self._finder.record_restored(each)
         if self._sightings:
             node.announce_problems(
                 tuple(replace(each, why=UNCONFIRMED) for each in node.check_state.problems)
@@ -103,6 +104,8 @@ class ProblemAnnouncer:
             due_at = now + trouble.after_s if earlier is None else earlier.due_at
             problem = FailingCheck(trouble.name, since, trouble.why, ())
             sightings[key] = _Sighting(problem, due_at, now + trouble.linger_s)
+            if due_at <= now:
+                self._finder.record_announced(trouble)
         self._sightings = sightings
 
         # A problem keeps its first reason, because every member logs each new record of it.

@@ -443,19 +443,23 @@ class IncidentTracker:
         Fifty nodes find a dead collector at different times, because each must first have an event to send.
         So they announce it over minutes, which no group wait covers. A problem that begins later is news. So
         is one that outlasts the recovery alert of the other member, or that alert would be a false all-clear.
+
+        A CA expires for all nodes at once. A node that announces it later has only started later.
         """
         by_name: dict[str, list[Incident]] = {}
         for each in self:
             if "back" not in each.deliveries and parse_problem_name(each.check):
                 by_name.setdefault(each.check, []).append(each)
-        for same in by_name.values():
+        for check, same in by_name.items():
             named = [each for each in same if "lost" in each.deliveries and not each.is_merged]
             active = [each for each in same if each.is_active(now)]
             open_alerts = {each.deliveries["lost"].at for each in named}
             for each in active:
                 if each.is_merged and each.deliveries["lost"].at not in open_alerts:
                     each.forget_deliveries(now)
-            _merge_into_latest([each for each in named if each.is_active(now)], active)
+            name = parse_problem_name(check)
+            within_s = inf if name and name.is_about_ca else _SHARED_CAUSE_S
+            _merge_into_latest([each for each in named if each.is_active(now)], active, within_s)
 
     def is_other_failure(self, incident: Incident, sender: Address, sent_at: float) -> bool:
         """Return whether a failure alert with the fingerprint of `incident` had another cause.
@@ -534,13 +538,13 @@ class IncidentTracker:
         self._by_member = {member: checks for member, checks in self._by_member.items() if checks}
 
 
-def _merge_into_latest(named: Collection[Incident], active: Collection[Incident]) -> None:
+def _merge_into_latest(named: Collection[Incident], active: Collection[Incident], within_s: float) -> None:
     """Give the latest alert about the `named` incidents to the `active` ones that began with that outage."""
     if not named:
         return
     latest = max(named, key=lambda each: each.deliveries["lost"].at)
     last_at = max(latest.deliveries["lost"].at, *(each.began_at for each in active if each.deliveries))
     for each in active:
-        if not each.deliveries and each.began_at <= last_at + _SHARED_CAUSE_S:
+        if not each.deliveries and each.began_at <= last_at + within_s:
             each.deliveries = latest.deliveries.copy()
             each.is_merged = True

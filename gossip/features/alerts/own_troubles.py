@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from math import inf
-from time import gmtime, strftime, time
+from time import time
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from gossip.common.presentation.outage_text import abbreviate_names
 from gossip.core.views.selection import Service
+from gossip.core.wire.address import Address
+from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.problem_names import AnnouncedKind, name_problem
 from gossip.server.api import Problem, RunningNode
 from gossip.server.directory import Directory, Index
@@ -30,8 +32,8 @@ _AFTER_S: Final[Mapping[AnnouncedKind, float]] = {
 }
 _BOOT_S: Final = 180.0  # for a service that has had no healthy instance yet, as when a whole site boots
 _REHEARSAL_S: Final = 10.0
+_LISTING_S: Final = 45.0  # the check lists a host 10 s after its leave, and a poll may come 30 s later
 _UNREPAIRED: Final = "unrepaired"
-_DAY_S: Final = 86_400
 
 
 class TroubledNode(RunningNode, Protocol):
@@ -53,6 +55,7 @@ class Trouble(NamedTuple):
         why: The reason, which all members and receivers get.
         part: What has a delay of its own, such as each of several hosts that reboot in turn.
         linger_s: How long the trouble still counts after it was last found.
+        host: A host that has left. Once the trouble is announced, only that host's return ends the problem.
     """
 
     name: str
@@ -60,6 +63,7 @@ class Trouble(NamedTuple):
     after_s: float
     part: str = ""
     linger_s: float = 0.0
+    host: Address | None = None
 
 
 class TroubleFinder:
@@ -71,6 +75,29 @@ class TroubleFinder:
         self._directory: Directory | None = None  # only a node with services builds one
         self._services_revision: object = None
         self._of_services: list[Trouble] = []
+        self._awaited: set[tuple[str, Address]] = set()  # a problem's name, and a host that has left
+
+    def record_announced(self, trouble: Trouble) -> None:
+        """Note that a trouble has lasted for its delay."""
+        if trouble.host is not None:
+            self._awaited.add((trouble.name, trouble.host))
+
+    def record_restored(self, problem: FailingCheck) -> None:
+        """Note a problem from before a restart. The snapshot does not say which hosts it is about.
+
+        Hosts that left long before the problem began were probably shut down for good, and must not keep it
+        open. But if there are no others, the node has found the problem late.
+        """
+        service = self._name_fallback_problems().get(problem.name)
+        if service is None:
+            return
+        directory = self._node.directory
+        topics = ((Index.SERVICE, service), (Index.FORMER, service))
+        hosts = {view.host_id for topic in topics for view in directory.list_hosts(topic)}
+        absent = [view for view in self._node.absent() if view.host_id in hosts]
+        age_max_s = time() - problem.since + _LISTING_S
+        recent = [view for view in absent if (view.tombstone_age_s or 0.0) <= age_max_s]
+        self._awaited |= {(problem.name, view.entry.address) for view in recent or absent}
 
     def may_find_troubles(self, problems: Sequence[Problem]) -> bool:
         """Return whether the node's own `problems`, or a change of a host, call for a search."""
@@ -82,7 +109,12 @@ class TroubleFinder:
 
     def find_troubles(self) -> list[Trouble]:
         """Return the current troubles. May yield to other greenlets."""
-        return [*self._find_in_services(), *self._find_in_own_problems(), *self._find_expiry()]
+        return [
+            *self._find_in_services(),
+            *self._find_awaited_hosts(),
+            *self._find_in_own_problems(),
+            *self._find_expiry(),
+        ]
 
     def list_disproved(self) -> list[str]:
         """Return the problems from before a restart that have certainly ended, if they were announced."""
@@ -104,15 +136,36 @@ class TroubleFinder:
                     yield Trouble(name, "", _AFTER_S["reload_refused"])
 
     def _find_expiry(self) -> Iterator[Trouble]:
-        """Apply the rule GossipdCertificateExpires of `gossipd.rules.yml`, which has the reasons."""
         if (tls := self._node.tls) is None:
             return
-        expiry = tls.certificate_expiry()
-        lifetime_s = expiry - tls.certificate_start()
-        warning_s = lifetime_s / 12 if lifetime_s <= 60 * _DAY_S else 13 * _DAY_S
-        if expiry - time() < warning_s:
-            why = strftime("valid until %Y-%m-%d %H:%M UTC", gmtime(expiry))
-            yield Trouble(name_problem("certificate_expiring"), why, _AFTER_S["certificate_expiring"])
+        for cert, is_ca in tls.list_late_certificates():
+            name = name_problem("certificate_expiring")
+            why = f"valid until {cert.not_after:%Y-%m-%d %H:%M} UTC"
+            if is_ca:
+                name = name_problem("certificate_expiring", cert.subject)
+                why = f"the CA is {why}"  # a sender of 0.15.0 ignores the subject
+            yield Trouble(name, why, _AFTER_S["certificate_expiring"])
+
+    def _find_awaited_hosts(self) -> Iterator[Trouble]:
+        """Keep `service_fallback` announced while a host that it was announced for has not returned.
+
+        Once that host's application fails too, the check lists nothing, but that is no recovery.
+        """
+        checked = self._name_fallback_problems()
+        self._awaited = {
+            (name, host)
+            for name, host in self._awaited
+            if name in checked and (row := self._node.explain(host).row) and row.expected_back
+        }
+        return (Trouble(name, "", inf, _UNREPAIRED) for name, _ in self._awaited)
+
+    def _name_fallback_problems(self) -> dict[str, str]:
+        """Return the services that have a fallback check, by the name of their problem `service_fallback`."""
+        return {
+            name_problem("service_fallback", service): service
+            for service, table in self._node.config.current.services.items()
+            if table.get("fallback_check")
+        }
 
     def _find_in_services(self) -> list[Trouble]:
         if self._directory is None and not self._node.config.current.services:
@@ -147,7 +200,11 @@ class TroubleFinder:
         why = f"gossipd has stopped on {abbreviate_names([*left.values()])}"
         for member in left:
             yield Trouble(
-                name_problem("service_fallback", service.name), why, _AFTER_S["service_fallback"], member
+                name_problem("service_fallback", service.name),
+                why,
+                _AFTER_S["service_fallback"],
+                member,
+                host=Address.parse(member),
             )
 
     def _is_drained(self, service: Service) -> bool:

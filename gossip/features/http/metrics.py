@@ -33,6 +33,7 @@ from gossip.version import __version__
 
 if TYPE_CHECKING:
     from gossip.server.log.ship.shipper import ShipperView
+    from gossip.server.net.tls.certificates import Certificate
 
 OTHER = "other"
 ANSWERED = "answered"
@@ -316,6 +317,7 @@ class StateMetrics(Struct, frozen=True, eq=False):
 
     The callables return current values. `lines_dropped` counts lost log lines, `shipping` describes the log
     shippers, and `certificate_start` and `certificate_expiry` return Unix seconds, or None without TLS.
+    `issuers` are the CAs that the node's certificate depends on.
     """
 
     node: RunningNode
@@ -327,6 +329,7 @@ class StateMetrics(Struct, frozen=True, eq=False):
     problems: Callable[[], Sequence[Problem]] = tuple
     services: Callable[[], Sequence[ServiceReport]] = tuple
     certificate_start: Callable[[], float | None] = lambda: None
+    issuers: Callable[[], Sequence[Certificate]] = tuple
 
     def collect(self) -> Iterator[Metric]:
         """Yield all metric families; called by the registry at each scrape."""
@@ -390,6 +393,7 @@ class StateMetrics(Struct, frozen=True, eq=False):
         yield _gauge("callers", "Clients currently connected.", stats.clients)
         yield _certificate_gauge("start", "became valid", self.certificate_start())
         yield _certificate_gauge("expiry", "expires", self.certificate_expiry())
+        yield from _ca_gauges(self.issuers())
         yield _counter("callers_accepted", "Client connections accepted.", stats.accepted)
 
     def _process_metrics(self) -> Iterator[Metric]:
@@ -466,6 +470,23 @@ def _certificate_gauge(name: str, verb: str, at: float | None) -> GaugeMetricFam
     """Return the gauge for one date of this node's certificate. Without TLS, it has no sample."""
     description = f"When this node's certificate {verb}, in Unix seconds."
     return GaugeMetricFamily(f"gossipd_tls_certificate_{name}_timestamp_seconds", description, value=at)
+
+
+def _ca_gauges(issuers: Sequence[Certificate]) -> tuple[GaugeMetricFamily, GaugeMetricFamily]:
+    """Return the gauges for the dates of CAs. Of several with one name, the first to expire counts."""
+    start, expiry = (
+        GaugeMetricFamily(
+            f"gossipd_tls_ca_{name}_timestamp_seconds",
+            f"When a CA that this node's certificate depends on {verb}, in Unix seconds.",
+            labels=["subject"],
+        )
+        for name, verb in (("start", "became valid"), ("expiry", "expires"))
+    )
+    by_name = {ca.subject: ca for ca in sorted(issuers, key=lambda ca: ca.not_after, reverse=True)}
+    for subject, ca in by_name.items():
+        start.add_metric([subject], ca.not_before.timestamp())
+        expiry.add_metric([subject], ca.not_after.timestamp())
+    return start, expiry
 
 
 def _problem_gauge(problems: Sequence[Problem]) -> GaugeMetricFamily:

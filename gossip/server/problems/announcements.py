@@ -14,7 +14,7 @@ from gossip.server.problems.cluster_state import ClusterState
 
 ANNOUNCED: Final = "member_problem"
 OWN_ANNOUNCED: Final = "announced"  # this node no longer finds the problem, but has not withdrawn it yet
-_LATER_STAGES: Final = {"certificate": "certificate_expiring"}
+_EXPIRING: Final = "certificate_expiring"
 
 
 def describe_announcements(state: ClusterState) -> Iterator[Problem]:
@@ -34,9 +34,11 @@ def describe_announcements(state: ClusterState) -> Iterator[Problem]:
 def drop_repeated_announcements(problems: Sequence[Problem]) -> list[Problem]:
     """Return `problems` without the announcements of what this node has found itself, with more details.
 
-    Another member's problem is the same only if it is about the same service or log destination.
+    Another member's problem is the same only if it is about the same service, log destination or CA.
     """
-    found = {name_problem(_LATER_STAGES.get(each.kind, each.kind), each.subject) for each in problems}
+    found = {name_problem(each.kind, each.subject) for each in problems}
     shared = {name for name in found if (parsed := parse_problem_name(name)) and parsed.subject}
+    if any(each.kind in ("certificate", _EXPIRING) for each in problems):  # expired, or about to
+        found |= {each.subject for each in problems if each.subject.startswith(name_problem(_EXPIRING))}
     repeated = {OWN_ANNOUNCED: found, ANNOUNCED: shared}
     return [each for each in problems if each.subject not in repeated.get(each.kind, ())]

@@ -21,7 +21,7 @@ class TlsCertificate(Event, name="tls_certificate", module="tls"):
 class TlsCertificateExpiring(
     Event, name="tls_certificate_expiring", module="tls", level="warning", repeats=("subject",)
 ):
-    """This node's certificate expires soon, or has expired. Logged once a day."""
+    """This node's certificate, or a CA that it depends on, expires soon or has expired. Logged once a day."""
 
     subject: str
     not_after: str

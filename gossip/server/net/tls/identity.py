@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import ssl
 import tempfile
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
@@ -26,6 +27,7 @@ from gossip.server.net.tls.certificates import (
 )
 from gossip.server.net.tls.errors import TlsError, TlsReason
 from gossip.server.net.tls.files import Credentials, TlsFileError, encode_pem, read_credentials
+from gossip.server.net.tls.trust_path import TrustPaths
 
 _FLIGHTS_MAX = 8  # a handshake takes three
 _DESCRIPTORS = "/proc/self/fd"
@@ -42,6 +44,7 @@ class TlsIdentity(Struct, frozen=True):
     credentials: Credentials
     chain: tuple[Certificate, ...]  # what this node presents: `cert`, then its issuers
     cert: Certificate
+    paths: TrustPaths
     cas: tuple[Certificate, ...]
     trusted: frozenset[
         str | bytes
@@ -157,6 +160,7 @@ def build_identity(credentials: Credentials) -> TlsIdentity:
         credentials=credentials,
         chain=chain,
         cert=chain[0],
+        paths=TrustPaths(credentials),
         cas=cas,
         trusted=trusted,
         client_context=_build_context(credentials, ssl.PROTOCOL_TLS_CLIENT),
@@ -234,6 +238,6 @@ def _self_test(identity: TlsIdentity) -> None:
         except ssl.SSLWantReadError:
             pass
         except ssl.SSLCertVerificationError as error:
-            raise verification_error(error, identity.cas, identity.chain) from None
+            raise verification_error(error, identity.cas, identity.paths.find_current(time.time())) from None
     if revocation := identity.find_revocation(identity.credentials.chain[0].der):
         raise revocation

@@ -63,7 +63,14 @@ from gossip.server.net.tls.events import (
 )
 from gossip.server.net.tls.files import TlsFileError, WrongAddressError
 from gossip.server.net.tls.identity import CertificateDateError, TlsIdentity, load_identity
-from gossip.server.net.tls.renewal import DAY_S, FileWatch, due_dates, expires_soon, retry_delay_s
+from gossip.server.net.tls.renewal import (
+    DAY_S,
+    FileWatch,
+    due_dates,
+    expires_soon,
+    is_renewal_late,
+    retry_delay_s,
+)
 
 _PLAIN_PEERS_MAX = 4096
 _TLS_PEERS_MAX = 16_384
@@ -335,9 +342,22 @@ class TlsPolicy:
         """Return when this node's certificate expires, as a Unix time."""
         return self._identity.cert.not_after.timestamp()
 
+    def list_issuers(self) -> list[Certificate]:
+        """Return the certificates of the CAs whose expiry would lock this node out."""
+        return self._identity.paths.find_last(self._wall())[1:]
+
+    def list_late_certificates(self) -> list[tuple[Certificate, bool]]:
+        """Return those of the node's certificate and its issuers that deserve an alert; True marks a CA."""
+        now = self._wall()
+        path = self._identity.paths.find_last(now)
+        return [(cert, depth > 0) for depth, cert in enumerate(path) if is_renewal_late(cert, now)]
+
     def certificate_problem(self) -> str | None:
         """Return a message if this node's chain is expired or not yet valid by the local clock, or None."""
-        problem = describe_invalid_dates(self._identity.chain, datetime.fromtimestamp(self._wall(), UTC))
+        now = self._wall()
+        problem = describe_invalid_dates(
+            self._identity.paths.find_current(now), datetime.fromtimestamp(now, UTC)
+        )
         return f"{problem}: replace it, or set the clock" if problem else None
 
     def _load(
@@ -421,7 +441,7 @@ class TlsPolicy:
         self._emit(TlsReloadFailed(problem))
 
     def _renew(self) -> str | None:
-        """Switch to the files if their chain or a CRL is new. Return an error message or None."""
+        """Switch to the files if their chain, its CA or a CRL is new. Return an error message or None."""
         files = self._files
         try:
             identity = self._load(self.settings, self._check_binding)
@@ -430,13 +450,18 @@ class TlsPolicy:
             return str(error)
         self._renewal_failed_at = None
         current = self._identity
-        is_new = identity.chain != current.chain or identity.credentials.crls != current.credentials.crls
+        now = self._wall()
+        is_new = (
+            identity.chain != current.chain
+            or identity.paths.find_last(now) != current.paths.find_last(now)
+            or identity.credentials.crls != current.credentials.crls
+        )
         if is_new and files is self._files:  # a reload that finished in the meantime takes precedence
             self._activate(identity)
         return None
 
     def _warn_of_expiry(self) -> None:
-        """Log each certificate in the chain that expires soon and each expired CRL, at most once a day."""
+        """Log each needed certificate that expires soon and each expired CRL, at most once a day."""
         now = self._wall()
         if abs(now - self._warned_at) < DAY_S:  # a clock may be set back by years
             return
@@ -444,7 +469,7 @@ class TlsPolicy:
             if crl.is_expired(now):
                 self._warned_at = now
                 self._emit(TlsCrlExpired(crl.issuer, crl.next_update_text))
-        for cert in self._identity.chain:
+        for cert in self._identity.paths.find_last(now):
             if expires_soon(cert.not_before, cert.not_after, now):
                 self._warned_at = now
                 days_left = round((cert.not_after.timestamp() - now) / DAY_S, 1)

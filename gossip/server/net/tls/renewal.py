@@ -1,4 +1,4 @@
-"""Decide when a node reads its TLS files again without a reload.
+"""Decide when a node reads its TLS files again without a reload, and when a renewal is late.
 
 A certificate or CRL is due for renewal in the last third of its lifetime, for at most 14 days, and after its
 expiry. While anything is due, the node polls the metadata of its files, which is cheap, and reads them once
@@ -17,10 +17,13 @@ from typing import Final
 from gossip.common.util.disk import DiskHungError, call_disk
 from gossip.common.util.paths import expand_path
 from gossip.core.settings import TlsSettings
+from gossip.server.net.tls.certificates import Certificate
 from gossip.server.net.tls.identity import TlsIdentity
 
 DAY_S: Final = 86_400.0
 _RENEWAL_PERIOD_MAX_S: Final = 14 * DAY_S
+_LATE_S: Final = 13 * DAY_S
+_SHORT_LIFETIME_S: Final = 60 * DAY_S
 _RETRY_MIN_S: Final = 1.0
 _RETRY_MAX_S: Final = 600.0
 
@@ -30,12 +33,24 @@ def expires_soon(start: datetime, end: datetime, now: float) -> bool:
     return end.timestamp() - now < min(_RENEWAL_PERIOD_MAX_S, (end - start).total_seconds() / 3)
 
 
+def is_renewal_late(cert: Certificate, now: float) -> bool:
+    """Return whether a certificate deserves an alert at the Unix time `now`.
+
+    This is the rule GossipdCertificateExpires of `gossipd.rules.yml`, which has the reasons.
+    """
+    lifetime_s = (cert.not_after - cert.not_before).total_seconds()
+    warning_s = lifetime_s / 12 if lifetime_s <= _SHORT_LIFETIME_S else _LATE_S
+    return cert.not_after.timestamp() - now < warning_s
+
+
 def due_dates(identity: TlsIdentity, now: float) -> list[float]:
     """Return the expiry, as a Unix time, of each certificate and CRL that is due for renewal at `now`.
 
     A certificate that is not valid yet is due too, because peers refuse it.
     """
-    periods = [(cert.not_before, cert.not_after) for cert in identity.chain]
+    periods = [
+        (cert.not_before, cert.not_after) for cert in (*identity.chain, *identity.paths.find_last(now))
+    ]
     premature = [end for start, end in periods if now < start.timestamp()]
     periods += [(crl.this_update, crl.next_update) for crl in identity.credentials.crls if crl.next_update]
     expiring = [end for start, end in periods if expires_soon(start, end, now)]

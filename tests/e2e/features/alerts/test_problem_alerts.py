@@ -11,11 +11,14 @@ from tests.compat.released_version import Version0140
 from tests.support.application import Application
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, LONG_TIMEOUTS, ROOT, Node, Process, free_ports, settings
-from tests.support.tls import write_tls_files
+from tests.support.tls import issue, write_chain, write_tls_files
 
 
 def tls_options(directory, **dates):
-    files = write_tls_files(directory, **dates)
+    return list_options(write_tls_files(directory, **dates))
+
+
+def list_options(files):
     return settings(**{f"tls__{key}": getattr(files, key) for key in ("mode", "cert", "key", "ca")})
 
 
@@ -80,6 +83,31 @@ def test_a_reload_that_replaces_a_failing_sink_is_no_recovery(spawn, tmp_path):
         node.ask("reload")
         node.wait_event("problem_announced", problem="gossipd:reload_refused")
         assert not node.events("problem_withdrawn")
+
+
+@pytest.mark.parametrize(
+    ("version", "text"),
+    [
+        (Node, "the certificate of CN=Root is about to expire (the CA is valid until"),
+        (Version0140, "gossipd:certificate_expiring:CN=Root has been failing"),
+    ],
+)
+def test_a_root_that_is_only_in_the_ca_file_causes_an_alert(spawn, tmp_path, version, text):
+    root = issue("CN=Root", days=(-3000, 5))
+    issuer = issue("CN=Issuer", root)
+    chain = [issue("CN=node", issuer, is_ca=False), issuer]
+    tls = list_options(write_chain(tmp_path / "tls", chain, [root]))
+    first, second = free_ports(2)
+    sender = spawn(version, first, *settings(notify__urls="exec:true"), *tls, *LONG_TIMEOUTS)
+    web = spawn(Node, second, "--name", "web", "--join", sender.address, *tls, *LONG_TIMEOUTS)
+    sender.wait_event("member_added")
+    web.ask("set notify.problems true")
+    (alert,) = sender.wait_event("people_told")
+    assert text in alert["text"]
+    assert ["CN=Root" in line for line in web.ask("status") if "expire" in line] == [True]
+
+    write_chain(tmp_path / "tls", chain, [root, issue("CN=Root", key_of=root)])  # needs no reload
+    web.wait_event("problem_withdrawn", problem="gossipd:certificate_expiring:CN=Root")
 
 
 def test_doctor_tries_the_fallback_check(spawn):

@@ -2,15 +2,20 @@
 
 import time
 from contextlib import ExitStack
+from datetime import timedelta
+from typing import get_args
 
 import pytest
+from msgspec.structs import replace
 
+from gossip.common.presentation.problem_text import describe_problem
 from gossip.core.fallback_events import FallbackListed
 from gossip.core.views import fallback as fallback_views
-from gossip.core.wire.problem_names import UNCONFIRMED
-from gossip.features.alerts import announcer
+from gossip.core.wire.problem_names import UNCONFIRMED, AnnouncedKind, ProblemName
+from gossip.features.alerts import announcer, own_troubles
 from gossip.features.alerts.announcer import ProblemAnnouncer
 from gossip.process.wiring import open_checks, open_problem_announcer
+from gossip.server.daemon import Daemon
 from gossip.server.feature_set import Feature
 from gossip.server.problems import own_problems
 from gossip.server.problems.cluster_state import report_services
@@ -19,10 +24,11 @@ from tests.support.application import Application
 from tests.support.peers import ON_LOOPBACK, free_addresses
 from tests.support.polling import DEADLINE_S, wait_until
 from tests.support.services import configure, get, serving_http
+from tests.support.tls import NOW, TlsParty, issue, write_chain, write_tls_files
 
 pytestmark = ON_LOOPBACK
 EMPTY = "service_unhealthy:shop"
-DAY_S = 86_400
+FALLBACK = "service_fallback:shop"
 
 
 class Site:
@@ -34,10 +40,14 @@ class Site:
         self.now = 0.0
         (self._address,) = free_addresses(1)
 
-    def start_balancer(self):
+    def start_balancer(self, *more):
         self.lb = self._start(self._address, data_dir=str(self._directory))
         configure(
-            self.lb, "services.shop.port_tag=http", "suspicion.first_answer_s=60", "suspicion.refused_s=0.1"
+            self.lb,
+            "services.shop.port_tag=http",
+            "suspicion.first_answer_s=60",
+            "suspicion.refused_s=0.1",
+            *more,
         )
         self.problems = []
         self.lb.daemon.register(Feature(problems=lambda: self.problems))
@@ -162,6 +172,107 @@ def test_each_host_that_left_may_use_the_fallback_check_for_a_minute(site, monke
         assert sorted(site.after(20)) == ["service_fallback:shop", EMPTY]
 
 
+class CheckedSite:
+    """A `Site` whose service has a fallback check, and a host that stays healthy."""
+
+    def __init__(self, site, stack):
+        self.site = site
+        self._stack = stack
+        self._applications = {}
+        configure(site.lb, self._CHECK)
+        self._open_checks()
+        self.start_web("steady")
+
+    _CHECK = "services.shop.fallback_check=http://{address}/"
+
+    def _open_checks(self):
+        open_checks(self.site.lb.daemon, self.site.lb.daemon.config.current)
+        self._stack.callback(self.site.lb.daemon.features.close)
+
+    def restart_balancer(self):
+        self.site.lb.shut_down()
+        self.site.lb.daemon.features.close()
+        self.site.start_balancer(self._CHECK)
+        self._open_checks()
+        self.site.wait_for("steady", "healthy")
+
+    def start_web(self, name):
+        self._applications[name] = self._stack.enter_context(Application())
+        return self.site.start_web(name, self._applications[name].server_port)
+
+    def set_application(self, name, *, works):
+        """Change the application of a host whose node has left, and wait for the check's result."""
+        self._applications[name].status = 200 if works else 500
+        self.site.wait_for(name, "left" if works else None)
+
+    def stop_node(self, name):
+        """Start a host, and stop only its node."""
+        web = self.start_web(name)
+        web.shut_down()
+        self.set_application(name, works=True)
+        return web
+
+
+@pytest.fixture
+def checked(site, monkeypatch):
+    for module in ("fallback", "selection"):
+        monkeypatch.setattr(f"gossip.core.views.{module}.DEPARTED_S", 0.0)
+    with ExitStack() as stack:
+        yield CheckedSite(site, stack)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("end", ["return", "retire", "remove the check"])
+def test_the_failure_of_a_host_without_a_node_is_no_recovery(site, checked, restarts, end):
+    web = checked.stop_node("web")
+    assert site.after(60) == [FALLBACK]
+    checked.set_application("web", works=False)
+    assert site.after(100) == [FALLBACK]
+    if restarts:
+        checked.restart_balancer()
+        assert site.after(100) == [FALLBACK]
+    if end == "return":
+        site.start_web("web")
+    elif end == "retire":
+        site.lb.daemon.retire(web.address)
+    else:
+        configure(site.lb, "services.shop.fallback_check=")
+    assert site.after(1) == []
+
+
+def test_a_host_that_shuts_down_or_was_drained_keeps_no_problem_open(site, checked):
+    web = checked.stop_node("web")
+    assert site.after(60) == [FALLBACK]
+    checked.stop_node("halting")
+    site.after(59)
+    checked.set_application("halting", works=False)
+    drained = checked.start_web("drained")
+    drained.daemon.drain("")
+    site.wait_for("drained", "drained")
+    drained.shut_down()
+    assert site.after(100) == [FALLBACK]
+    site.lb.daemon.retire(web.address)
+    assert site.after(1) == []
+
+
+def test_a_host_that_left_long_before_a_restored_problem_does_not_keep_it_open(site, checked, monkeypatch):
+    checked.stop_node("scaled-down")
+    checked.set_application("scaled-down", works=False)
+    web = checked.stop_node("web")
+    assert site.after(60) == [FALLBACK]
+    checked.set_application("web", works=False)
+    absent = Daemon.absent
+
+    def age(daemon):
+        return [replace(view, tombstone_age_s=3600.0 * (view.name != "web")) for view in absent(daemon)]
+
+    monkeypatch.setattr(Daemon, "absent", age)
+    checked.restart_balancer()
+    assert site.after(100) == [FALLBACK]
+    site.lb.daemon.retire(web.address)
+    assert site.after(1) == []
+
+
 @pytest.mark.parametrize(
     ("problem", "seconds", "name"),
     [
@@ -196,19 +307,35 @@ def test_a_single_loss_of_events_is_announced_and_other_warnings_are_not(site):
 @pytest.mark.parametrize(
     ("days", "days_left", "is_due"), [(90, 13.5, False), (90, 12.5, True), (48, 4.5, False), (48, 3.5, True)]
 )
-def test_a_certificate_is_late_as_in_the_prometheus_rule(site, days, days_left, is_due):
-    class Certificate:
-        def certificate_expiry(self):
-            return time.time() + days_left * DAY_S
-
-        def certificate_start(self):
-            return self.certificate_expiry() - days * DAY_S
-
-        def certificate_problem(self):
-            return None
-
-    site.lb.daemon.tls = Certificate()
+def test_a_certificate_is_late_as_in_the_prometheus_rule(site, tmp_path, days, days_left, is_due):
+    end = NOW + timedelta(days_left)
+    site.lb.daemon.tls = TlsParty(
+        write_tls_files(tmp_path, not_before=end - timedelta(days), not_after=end)
+    ).tls
     assert site.after(0) == ["certificate_expiring"] * is_due
+
+
+def test_each_late_certificate_is_a_problem_of_its_own(site, tmp_path):
+    def load(root_days, issuer_days, own_days):
+        root = issue("CN=Example Corporation Root CA,O=Example Corporation,C=US", days=(-3000, root_days))
+        issuer = issue("CN=Issuer", root, days=(-300, issuer_days))
+        own = issue("CN=lb", issuer, days=(-90, own_days), is_ca=False)
+        site.lb.daemon.tls = TlsParty(write_chain(tmp_path, [own, issuer], [root])).tls
+        return [name.removeprefix("certificate_expiring") for name in site.after(0)]
+
+    root = ":CN=Example Corporation Root CA"
+    assert load(99, 99, 99) == []
+    assert load(5, 99, 99) == [root]
+    assert load(5, 5, 5) == [root, "", ":CN=Issuer"]
+    assert load(99, 5, 99) == [":CN=Issuer"]
+    assert load(99, 99, 99) == []
+
+
+@pytest.mark.parametrize("kind", get_args(AnnouncedKind))
+def test_every_announced_kind_has_a_delay_and_a_text(kind):
+    assert own_troubles._AFTER_S[kind] >= 0
+    for subject in ("", "x"):
+        assert all(describe_problem(ProblemName(kind, subject)))
 
 
 @pytest.mark.parametrize("is_found_again", [True, False])

@@ -7,10 +7,12 @@ import pytest
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.problem_names import UNCONFIRMED, name_problem
 from gossip.features.alerts.claims import incident_fingerprint
+from gossip.features.alerts.formatting import escape_for_chat
 from tests.support.alerts.simulated_cluster import AlertingCluster
 
 SHOP = name_problem("service_unhealthy", "shop")
 COLLECTOR = name_problem("log_sink", "the collector")
+CA = name_problem("certificate_expiring", "CN=Root,O=Example")
 UNSAVED = name_problem("unsaved")
 
 
@@ -62,6 +64,36 @@ def test_a_problem_that_many_nodes_announce_over_minutes_gets_one_alert(monkeypa
     site.wait(100)
     _, recovery = site.chat()
     assert "m10 and 2 more: the collector no longer refuses" in recovery
+
+
+@pytest.mark.parametrize("size", [1, 2, 12])
+def test_one_ca_gets_one_alert_however_late_each_node_announces_it(monkeypatch, size):
+    site = AlertingCluster(monkeypatch, size)
+    for number in range(1, size + 1):
+        announce(site, number, CA, since_s=0)
+        site.wait(90)
+    site.stop(size)
+    site.revive(size)
+    announce(site, size, CA, since_s=90, why=UNCONFIRMED)
+    announce(site, size, CA, since_s=90)
+    site.wait(60)
+    for number in range(1, size + 1):
+        announce(site, number)
+    site.wait(100)
+    failure, recovery = (text for text in site.chat() if not text.startswith("Unresolved"))
+    assert failure.startswith("m1: the certificate of CN=Root is about to expire") and "tls.ca" in failure
+    assert "the certificate of CN=Root is no longer about to expire" in recovery
+
+
+@pytest.mark.parametrize("filler", [0, 270])
+def test_a_long_path_in_a_reason_gives_way_to_the_cause(monkeypatch, filler):
+    site = AlertingCluster(monkeypatch, 2)
+    site.do(2, "set_tags", {"filler": "x" * filler} if filler else {})
+    cause = "cannot be read (No such file or directory)"
+    announce(site, 2, COLLECTOR, why=f"/etc/ssl/certs/example-corporation/logging/collector-ca.pem: {cause}")
+    site.wait(20)
+    (text,) = site.chat()
+    assert escape_for_chat(cause, 80) in text
 
 
 def test_the_same_problem_is_news_if_it_begins_later_on_another_node(monkeypatch):

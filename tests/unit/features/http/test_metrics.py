@@ -224,6 +224,8 @@ def test_scrape_reads_the_current_state() -> None:
         "callers_accepted_total": 700,
         "tls_certificate_start_timestamp_seconds": 1.4e9,
         "tls_certificate_expiry_timestamp_seconds": 1.5e9,
+        'tls_ca_start_timestamp_seconds{subject="CN=Root"}': 1.3e9,
+        'tls_ca_expiry_timestamp_seconds{subject="CN=Root"}': 1.6e9,
         "ready": 0,
         "crashed": 0,
         "log_lines_dropped_total": 8,

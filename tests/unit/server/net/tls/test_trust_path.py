@@ -1,0 +1,88 @@
+"""Which certificates a node depends on. OpenSSL's own verdict at a later time is the reference."""
+
+import shutil
+from datetime import timedelta
+
+import pytest
+
+from gossip.server.net.tls.events import TlsCertificateExpiring
+from tests.support import launch
+from tests.support.tls import NOW, TlsParty, issue, write_chain
+
+SOON = (-300, 5)
+OVER = (-300, -5)
+ROOT = issue("CN=Root")
+OLD_ROOT = issue("CN=Root", days=SOON)  # the same name, with another key
+EXPIRING = issue("CN=Root", days=SOON, key_of=ROOT)
+LEGACY = issue("CN=Legacy", days=SOON)
+ISSUER = issue("CN=Issuer", ROOT)
+LEAF = issue("CN=node", ISSUER, is_ca=False)
+
+
+def reissue(parent, days):
+    return issue("CN=Issuer", parent, days=days, key_of=ISSUER)
+
+
+# The intermediates in tls.cert, the CAs in tls.ca, and the certificates that lock the node out in five days.
+SETUPS = {
+    "nothing expires": ([ISSUER], [ROOT], []),
+    "intermediate": ([reissue(ROOT, SOON)], [ROOT], ["CN=Issuer"]),
+    "root": ([ISSUER], [EXPIRING], ["CN=Root"]),
+    "root in both files": ([ISSUER, EXPIRING], [EXPIRING], ["CN=Root"]),
+    "intermediate only in tls.ca": ([], [ROOT, reissue(ROOT, SOON)], ["CN=Issuer"]),
+    "root whose successor has another key": ([ISSUER], [issue("CN=Root"), EXPIRING], ["CN=Root"]),
+    "root that signed the first of two": (
+        [reissue(LEGACY, (-1, 300)), ISSUER],
+        [ROOT, LEGACY],
+        ["CN=Legacy"],
+    ),
+    "bundle": ([ISSUER], [LEGACY, issue("CN=Expired", days=OVER), ROOT], []),
+    "rotation": ([ISSUER], [OLD_ROOT, ROOT], []),
+    "renewed root": ([ISSUER], [EXPIRING, ROOT], []),
+    "renewed root that begins later": (
+        [ISSUER],
+        [issue("CN=Root", days=(2, 300), key_of=ROOT), EXPIRING],
+        [],
+    ),
+    "former root in tls.cert": ([ISSUER, EXPIRING], [ROOT], []),
+    "cross-signed root": ([ISSUER, issue("CN=Root", LEGACY, days=SOON, key_of=ROOT)], [LEGACY, ROOT], []),
+    "expired cross-signature": ([ISSUER, issue("CN=Root", LEGACY, days=OVER, key_of=ROOT)], [ROOT], []),
+    "cross-signed intermediate": ([reissue(LEGACY, SOON), ISSUER], [LEGACY, ROOT], []),
+    "trusted intermediate": ([ISSUER], [EXPIRING, ISSUER], []),
+}
+
+
+@pytest.mark.parametrize("setup", SETUPS)
+def test_only_the_certificates_that_are_needed_count(tmp_path, setup):
+    intermediates, cas, late = SETUPS[setup]
+    clock = [NOW.timestamp()]
+    party = TlsParty(write_chain(tmp_path, [LEAF, *intermediates], cas), wall=lambda: clock[0])
+    assert [(cert.subject, is_ca) for cert, is_ca in party.tls.list_late_certificates()] == [
+        (subject, True) for subject in late
+    ]
+    assert [each.subject for each in party.events if isinstance(each, TlsCertificateExpiring)] == late
+    assert party.tls.certificate_expiry() == LEAF.cert.not_valid_after_utc.timestamp()
+    assert party.tls.certificate_problem() is None
+    clock[0] = (NOW + timedelta(6)).timestamp()
+    assert [subject in party.tls.certificate_problem() for subject in late] == [True] * len(late)
+    assert bool(party.tls.certificate_problem()) == bool(late)
+
+
+@pytest.mark.skipif(
+    shutil.which("openssl") is None, reason="openssl is missing; on Debian: apt-get install openssl"
+)
+@pytest.mark.parametrize("setup", SETUPS)
+def test_openssl_agrees(tmp_path, setup):
+    intermediates, cas, late = SETUPS[setup]
+    files = write_chain(tmp_path, [LEAF, *intermediates], cas)
+    later = f"{(NOW + timedelta(6)).timestamp():.0f}"
+    options = ["-partial_chain", "-attime", later, "-CAfile", files.ca, "-untrusted", files.cert]
+    assert (launch.run(["openssl", "verify", *options, files.cert]).returncode != 0) == bool(late)
+
+
+@pytest.mark.parametrize(("hours_left", "is_late"), [(8, False), (2.1, False), (1.9, True)])
+def test_a_ca_for_a_day_is_late_by_its_own_lifetime(tmp_path, hours_left, is_late):
+    daily = reissue(ROOT, (hours_left / 24 - 1, hours_left / 24))
+    party = TlsParty(write_chain(tmp_path, [LEAF, daily], [ROOT]), wall=NOW.timestamp)
+    assert [cert.subject for cert, _ in party.tls.list_late_certificates()] == ["CN=Issuer"] * is_late
+    assert [cert.subject for cert in party.tls.list_issuers()] == ["CN=Issuer", "CN=Root"]
