@@ -81,9 +81,9 @@ def shorten_reason(text: str, limit: int) -> str:
     return shorten_middle(escaped.replace(path, short), limit)
 
 
-def _is_like_path(word: str) -> bool:
-    """Return whether a word is a path or URL, and not a sentence in a script that has no spaces."""
-    return "/" in word and word[: word.index("/")].isascii()
+def _is_like_path(token: str) -> bool:
+    """Return whether a token is a path or URL, and not a sentence in a script that has no spaces."""
+    return "/" in token and token[: token.index("/")].isascii()
 
 
 def _escape_character(character: str) -> str:

@@ -17,7 +17,7 @@ MISTAKES = [
 
 
 def change(site, *urls, pause_s=0):
-    """Give all nodes these receivers, one node after the other."""
+    """Give all nodes these receivers, one node at a time."""
     for number in range(1, len(site.nodes) + 1):
         site.set_receivers(number, *urls)
         site.wait(pause_s)
