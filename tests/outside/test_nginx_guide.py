@@ -9,6 +9,7 @@ import json
 import re
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -20,7 +21,7 @@ from tests.support.deploy.containers import PACKAGES, ContainerHost, ContainerSi
 from tests.support.deploy.shop import start_shop, steady_requests
 from tests.support.doc_samples import sample
 from tests.support.doc_sessions import Step, is_as_shown, pasted_steps
-from tests.support.polling import wait_until
+from tests.support.polling import DEADLINE_S, wait_until
 from tests.support.processes import ROOT
 
 pytestmark = pytest.mark.long
@@ -193,6 +194,66 @@ def one_alert(site: ContainerSite, event: str, text: str, within_s: float = 60) 
     assert alert["event"] == event and text in alert["text"], alert
 
 
+@contextmanager
+def alerts_about(site: ContainerSite, event: str, *checks: str) -> Iterator[None]:
+    """Require that the block causes alerts about exactly these checks or problems of lb-1, once each.
+
+    Failures that begin together may share an alert. Prints the delays, which `pytest -rP` shows.
+    """
+    before = len(read_alerts(site))
+    began = time.time()
+
+    def list_reported() -> list[tuple[str, str, str]]:
+        alerts = read_alerts(site)[before:]
+        return [
+            (alert["event"], each["name"], each["service"]) for alert in alerts for each in alert["machines"]
+        ]
+
+    yield
+    within_s = 90 if event == "lost" else DEADLINE_S  # after a repeated failure, a recovery is held back
+    wait_until(lambda: len(list_reported()) >= len(checks), lambda: str(read_alerts(site)), within_s)
+    assert set(list_reported()) == {(event, "lb-1", check) for check in checks}, read_alerts(site)
+    assert len(list_reported()) == len(checks), read_alerts(site)
+    for alert in read_alerts(site)[before:]:
+        print(f"after {alert['at'] - began:.0f} s: {alert['text']}")
+
+
+def request_page(site: ContainerSite) -> str:
+    """Return the HTTP status that a visitor gets, or "000" without a response."""
+    balancer, *_ = site
+    return site.run_as_operator(f"curl -s -m 30 -o /dev/null -w '%{{http_code}}' {balancer.ip}", None)
+
+
+def test_a_site_that_is_down_causes_one_alert(site: ContainerSite) -> None:
+    balancer, *_ = site
+    set_up(site)
+
+    # Gossip still works, and each web server passes its own check.
+    nft = [*site.netns_prefix(balancer.number), "nft"]
+    rules = "type filter hook output priority 0; tcp dport 8080 drop;"
+    with alerts_about(site, "lost", "site"):
+        subprocess.run([*nft, f"table inet firewall {{ chain output {{ {rules} }}; }}"], check=True)
+    assert request_page(site) in ("502", "504")
+    with alerts_about(site, "back", "site"):
+        subprocess.run([*nft, "delete table inet firewall"], check=True)
+    assert request_page(site) == "200"
+
+    with alerts_about(site, "lost", "site"):
+        balancer.run("systemctl kill -s KILL nginx")
+    assert request_page(site) == "000"
+    assert "Health check site has been failing" in balancer.run("gossipd doctor", 1)
+    with alerts_about(site, "back", "site"):
+        balancer.run("systemctl start nginx")
+    assert request_page(site) == "200"
+    assert [alert["event"] for alert in read_alerts(site)] == ["test", "lost", "back", "lost", "back"]
+
+    # The repair may need these commands, so neither may wait for the unhealthy balancer.
+    balancer.run("systemctl stop nginx")
+    wait_until(lambda: "site fails" in balancer.run("gossipd members"), "lb-1 to be unhealthy")
+    site.run_as_operator("gossipd install --secret cluster.secret --machines machines --tag release=2")
+    site.run_as_operator(f"gossipd roll role=web --at root@{balancer.ip} -- systemctl restart shop")
+
+
 def test_a_broken_follow_is_harmless_and_causes_one_alert(site: ContainerSite) -> None:
     balancer, *webs = site
     set_up(site)
@@ -345,10 +406,13 @@ def test_the_balancer_reports_what_it_knows(site: ContainerSite) -> None:
     )
     with one_alert(site, "lost", "The hosts are still up"):
         run_on_webs("systemctl kill -s KILL gossipd")
-    with one_alert(site, "lost", "lb-1: service shop has no healthy instance"):
+    with alerts_about(site, "lost", "gossipd:service_unhealthy:shop", "site"):
         run_on_webs("systemctl stop shop")
-    with one_alert(site, "back", "lb-1: service shop no longer lacks a healthy instance"):
+    with alerts_about(site, "back", "gossipd:service_unhealthy:shop", "site"):
         run_on_webs("systemctl start shop")
+    texts = " ".join(alert["text"] for alert in read_alerts(site))
+    assert "lb-1: service shop has no healthy instance" in texts
+    assert "lb-1: service shop no longer lacks a healthy instance" in texts
 
 
 def let_rounds_pass(host: ContainerHost, count: int) -> None:
@@ -367,6 +431,11 @@ def test_ordinary_work_causes_no_alert(site: ContainerSite) -> None:
     site.run_as_operator("gossipd install --secret cluster.secret --machines machines --tag release=2")
     balancer.run("systemctl restart gossipd gossipd-follow")
     wait_for_upstream(balancer, *webs)
+
+    balancer.run("systemctl restart nginx")
+    balancer.shut_down()
+    balancer.switch_on()
+    wait_until(lambda: request_page(site) == "200", "the site after lb-1's reboot")
 
     webs[0].run("systemctl stop gossipd shop")
     webs[0].cut_power()
@@ -389,9 +458,30 @@ def test_ordinary_work_causes_no_alert(site: ContainerSite) -> None:
     for host in site:
         host.cut_power()
     balancer.switch_on()
-    let_rounds_pass(balancer, 18)
+    let_rounds_pass(balancer, 28)  # the check `site` fails for longer than the default `health.startup_s`
     for web in webs:
         web.switch_on()
     wait_for_upstream(balancer, *webs)
+    let_rounds_pass(balancer, 10)
+    assert [alert["event"] for alert in read_alerts(site)] == ["test"], read_alerts(site)
+
+
+def test_removing_and_adding_a_web_server_causes_no_alert(site: ContainerSite) -> None:
+    balancer, *webs = site
+    set_up(site)
+    removal = read_sections()[-1].partition("\n## Removing a web server\n")[2]
+    uninstall, retire, replace_seeds = re.findall(r"^ {7}(gossipd (?:.*\\\n)*.*)", removal, re.MULTILINE)
+    with no_failed_request(balancer):
+        webs[2].run("gossipd drain")
+        wait_for_upstream(balancer, *webs[:2])
+        site.run_as_operator(uninstall)
+        balancer.run(retire)
+        site.run_as_operator("grep web-3 machines >removed; sed -i /web-3/d machines")
+        site.run_as_operator(replace_seeds)
+        wait_for_upstream(balancer, *webs[:2])
+
+        site.run_as_operator("cat removed >>machines")
+        site.run_as_operator("gossipd install --secret cluster.secret --machines machines")
+        wait_for_service(site, "3 of 3 healthy")
     let_rounds_pass(balancer, 10)
     assert [alert["event"] for alert in read_alerts(site)] == ["test"], read_alerts(site)

@@ -118,6 +118,11 @@ class ContainerHost:
         self.press_power_button()
         self.wait_booted()
 
+    def shut_down(self) -> None:
+        """Let systemd stop every service, and wait until the container is off."""
+        self.run("systemctl poweroff", status=None)  # the shutdown may kill this command too
+        wait_until(lambda: not _find_systemd_pid(self._power.pid), f"{self.name} still runs")
+
     def cut_power(self) -> None:
         """Kill every process in the container at once."""
         os.kill(self._pid, 9)
