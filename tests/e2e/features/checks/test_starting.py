@@ -176,3 +176,21 @@ def test_a_restarted_program_with_its_own_node_is_not_listed_while_it_warms_up(s
     with start_program():
         wait_until(lambda: row_of(watcher, "api").get("starting"))
         assert targets(http, "role=api") == []
+
+
+def test_a_failing_check_of_a_restarted_program_keeps_failing_with_its_latest_reason(tmp_path):
+    (port,) = free_ports(1)
+    status = tmp_path / "status"
+    own = {
+        "node": {"data_dir": str(tmp_path / "data")},
+        "checks": {"ready": f"exec:sh -c 'exit $(cat {status})'"},
+        "health": {"startup_s": 3600, "every_s": 1},
+    }
+    status.write_text("0")
+    with Cluster(listen=f"{HOST}:{port}", settings=own) as cluster:
+        wait_until(lambda: not cluster.members()[0].ill)
+        status.write_text("7")
+        wait_until(lambda: "exit status 7" in str(cluster.members()[0].ill))
+    status.write_text("8")
+    with Cluster(listen=f"{HOST}:{port}", settings=own) as cluster:
+        wait_until(lambda: cluster.members()[0].ill == "ready fails: exit status 8")
