@@ -64,7 +64,7 @@ class Rehearsal:
         self._timeout_s = timeout_s
         self.failures: Sequence[FallbackFailure] = []
         self.problem: Problem | None = None
-        self._passed: dict[str, None] = {}  # the targets on which this URL has passed
+        self._passed: dict[tuple[str, str], None] = {}  # where this URL has passed; see `_identify`
         self._lock = Semaphore()
         self._needs_retry = Flag()
         self._greenlet = gevent.spawn(self._run)
@@ -96,15 +96,16 @@ class Rehearsal:
     def try_all(self, slots: Semaphore) -> Sequence[FallbackFailure]:
         """Try the check on the healthy instances, and return those that fail. Each run takes one of `slots`.
 
-        Only the first instances decide whether the check is broken. If it is, the others are not tried.
+        Only the first instances decide whether the check is broken, as in the periodic rehearsal.
         """
         with self._lock:
             instances = self._list_healthy()
             tried = self._try_first(instances)
-            if tried and self.problem is None:
+            if tried:
                 # Of too many instances, a new one is the most likely to fail.
-                others = sorted(instances[tried:], key=self._has_passed)[: ALL_INSTANCES_MAX - tried]
-                self.failures = [*self.failures, *self._try_concurrently(others, slots)]
+                others = sorted(instances[tried:], key=lambda each: self._identify(each) in self._passed)
+                failures = self._try_concurrently(others[: ALL_INSTANCES_MAX - tried], slots)
+                self.failures = [*self.failures, *failures]
                 if self.failures:
                     self._needs_retry.set()
             return self.failures
@@ -146,25 +147,28 @@ class Rehearsal:
 
     def _try_instance(self, instance: InstanceReport) -> FallbackFailure | None:
         """Run the check on an instance. Return None if it passes. Raises SpawnResourceError."""
-        address = Address.parse(instance.address)
-        check = parse_fallback_check(self._url, address)
+        key = self._identify(instance)
         passed = self._passed  # a reload may replace it while the check runs
         # MySQL and MariaDB ban a host after 100 connections in a row that end before the login.
-        if check.kind == "tcp" and check.target in passed:
+        if key in passed and parse_fallback_check(self._url).kind == "tcp":
             return None
-        if (reason := run_fallback_check(self._url, address, self._timeout_s)) is not None:
+        reason = run_fallback_check(self._url, Address.parse(instance.address), self._timeout_s)
+        if reason is not None:
             return FallbackFailure(instance.name, instance.member, instance.address, reason)
-        put_bounded(passed, check.target, None, _PASSED_MAX)
+        put_bounded(passed, key, None, _PASSED_MAX)
         return None
 
-    def _has_passed(self, instance: InstanceReport) -> bool:
-        return parse_fallback_check(self._url, Address.parse(instance.address)).target in self._passed
+    def _identify(self, instance: InstanceReport) -> tuple[str, str]:
+        """Return the check's target, and the host's name, because a new host may get a former one's IP."""
+        return parse_fallback_check(self._url, Address.parse(instance.address)).target, instance.name
 
     def _record(self, failures: Sequence[FallbackFailure], chosen: int) -> None:
         self.failures = failures
         if failures:
             self._needs_retry.set()
         if failures and len(failures) == chosen:
+            if self.problem is None:  # an older success must not end it, as when a drained host returns
+                self._passed = {}
             self.problem = describe_broken_fallback(self._service, self._url, failures[0].reason)
         else:
             self.problem = None

@@ -410,7 +410,7 @@ def _run_tests(
     if running is not None:
         yield from confirm_checks_pass(running.checks, running.check_results, problems)
         yield from check_redirects(running.redirected_checks)
-        yield from report_fallback_failures(running.fallback_failures, problems)
+        yield from report_fallback_failures(running.fallback_failures)
         yield from check_alerts(
             settings,
             running.failing_receivers,

@@ -12,9 +12,8 @@ from gossip.common.presentation.outage_text import list_names
 from gossip.common.presentation.phrases import escape_cause, escape_text
 from gossip.core.views.fallback import FallbackFailure
 from gossip.ops.doctor.findings import Finding
-from gossip.server.api import Problem
 
-_REMEDY = "let the application listen on that address and answer this host, and check the firewall"
+_REMEDY = "check the application on those hosts, the address that it listens on, and the firewall"
 
 
 def request_fallback_failures(node: ControlClient) -> dict[str, list[FallbackFailure]]:
@@ -23,12 +22,9 @@ def request_fallback_failures(node: ControlClient) -> dict[str, list[FallbackFai
     return msgspec.json.decode(lines[0], type=dict[str, list[FallbackFailure]]) if lines else {}
 
 
-def report_fallback_failures(
-    failures: Mapping[str, Sequence[FallbackFailure]], problems: Sequence[Problem]
-) -> Iterator[Finding]:
-    """Name the instances that fail for the same reason in one note. A broken check has its own problem."""
-    broken = {each.subject for each in problems if each.kind == "fallback_broken"}
-    for service in sorted(failures.keys() - broken):
+def report_fallback_failures(failures: Mapping[str, Sequence[FallbackFailure]]) -> Iterator[Finding]:
+    """Name the instances of a service that fail for the same reason in one note."""
+    for service in sorted(failures):
         instances_by_reason = defaultdict(list)
         for each in failures[service]:
             instances_by_reason[each.reason].append(f"{escape_text(each.name)} ({each.address})")
