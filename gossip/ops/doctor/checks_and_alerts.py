@@ -65,7 +65,7 @@ def mention_problem_alerts(settings: Settings) -> Iterator[Finding]:
         found = "notify.problems is on: lasting problems of this node cause alerts"
     else:
         found = "notify.problems is off; set it on every node for alerts about problems such as a full disk"
-    yield Finding("ok", "notify", found)
+    yield Finding("ok", "alerts", found)
 
 
 def check_receivers(urls: Sequence[str], failing: Mapping[str, str]) -> Iterator[Finding]:

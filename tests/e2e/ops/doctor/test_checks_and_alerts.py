@@ -77,7 +77,7 @@ def test_a_node_with_receivers_learns_of_notify_problems_without_a_warning(spawn
     node = spawn(Node, *free_ports(1), *settings(**options))
     node.wait_event("control_opened")
     assert main(["doctor", node.address, "--json"]) == 0
-    findings = [each for each in json.loads(capsys.readouterr().out)["findings"] if each["about"] == "notify"]
+    findings = [each for each in json.loads(capsys.readouterr().out)["findings"] if each["about"] == "alerts"]
     for finding, line in zip(findings, lines, strict=True):
         assert finding["verdict"] == "ok" and finding["found"].startswith(line)
 
