@@ -160,6 +160,7 @@ def test_each_port_stores_the_events_of_any_app(scheme, rsyslogd, urls, ship, tm
 
 def test_the_sample_neither_captures_nor_loses_other_messages(tmp_path, ship):
     host_socket, host_log = tmp_path / "log", tmp_path / "syslog"
+    others = ["from another program", "{main} started", '{"ts":"2026-12-17","level":"info","msg":"sold"}']
     host_rules = f"""
         module(load="imuxsock" SysSock.Name="{host_socket}")
         action(type="omfile" file="{host_log}")
@@ -171,15 +172,15 @@ def test_the_sample_neither_captures_nor_loses_other_messages(tmp_path, ship):
         url = f"relp://{HOST}:{rsyslogd.relp_port}?app=prod"
         send_all(ship(tmp_path / "spool", url), sample_events()[:1])
         with closing(create_transport(parse_sink(url))) as transport:
-            transport.deliver([b"<30>1 - h cron - - - from another program"], 60.0)
+            transport.deliver([f"<30>1 - h shop - - - {each}".encode() for each in others], 60.0)
         with closing(create_transport(parse_sink(f"syslog+unix://{host_socket}"))) as transport:
             transport.deliver([b'<30>app: {"from": "the host"}'], 60.0)
         wait_until(lambda: host_log.exists() and "the host" in host_log.read_text(), "the host's message")
     finally:
         rsyslogd.stop()
     assert [json.loads(line) for line in rsyslogd.lines()] == sample_events()[:1]
-    (other,) = rsyslogd.out.with_name("other.log").read_text().splitlines()
-    assert other.endswith("from another program")
+    stored = rsyslogd.out.with_name("other.log").read_text().splitlines()
+    assert [line.partition(" shop ")[2] for line in stored] == others
     assert '"ts"' not in host_log.read_text() and "another program" not in host_log.read_text()
 
 
