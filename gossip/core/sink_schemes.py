@@ -73,7 +73,7 @@ SCHEMES: Final[Mapping[str, SinkScheme]] = {
 }
 
 
-def name_http_scheme(sink_format: SinkFormat, *, is_tls: bool) -> str:
-    """Return the scheme that posts a format over HTTP, such as `loki+https`. There must be one."""
-    wanted = (sink_format, "http", is_tls)
+def name_scheme(sink_format: SinkFormat, transport: TransportKind, *, is_tls: bool) -> str:
+    """Return the scheme that sends a format over a transport, such as `loki+https`. There must be one."""
+    wanted = (sink_format, transport, is_tls)
     return next(name for name, row in SCHEMES.items() if (row.format, row.transport, row.is_tls) == wanted)

@@ -20,13 +20,14 @@ from msgspec.structs import replace
 from gossip.common.config.sink_advice import (
     advise_option,
     change_format,
-    change_scheme,
+    change_tls,
     format_option,
     format_url,
 )
 from gossip.common.config.sinks import Sink, parse_sink, sink_display_name
+from gossip.core.redaction import redact_secrets
 from gossip.core.settings import LogSettings
-from gossip.core.sink_schemes import LOKI_PATH, OTLP_PATH, OTLP_PORT, SinkFormat, name_http_scheme
+from gossip.core.sink_schemes import LOKI_PATH, OTLP_PATH, OTLP_PORT, SinkFormat
 
 _JSON: Final = "application/json"
 _JSON_LINES: Final = "application/x-ndjson"
@@ -66,7 +67,7 @@ _ENDPOINTS: Final = (
     _Endpoint(
         "Graylog",
         r"/gelf$",
-        remedy="create a Raw HTTP input with bulk receiving, and use its port and the path /raw",
+        remedy="create a Raw HTTP input with bulk receiving, and use the path /raw on its port",
     ),
     _Endpoint("CloudWatch", r"/ingest/json$", _CLOUDWATCH, takes_single_events=True, new_path="/ingest/bulk"),
     _Endpoint("CloudWatch", r"/services/collector/event$", _CLOUDWATCH, new_path="/ingest/bulk"),
@@ -98,7 +99,8 @@ _ENDPOINTS: Final = (
         r"^/log/v1$",
         r"^(gov-)?log-api\.",
         takes_single_events=True,
-        remedy="use your region's OTLP endpoint, such as otlp+https://otlp.nr-data.net?header=api-key:KEY",
+        remedy="use your region's OTLP endpoint, such as otlp+https://otlp.nr-data.net?header=api-key:KEY "
+        "followed by the sink's other options except type, each after a &",
     ),
     _Endpoint(
         "Loggly",
@@ -220,12 +222,14 @@ def suggest_remedy(sink: Sink, status: int, text: str, *, is_gzipped: bool, send
 
 def suggest_path(sink: Sink) -> str:
     usual = _USUAL_PATHS.get(sink.format)
-    return "check the path in log.sinks" + (f", which usually ends in {usual}" if usual else "")
+    return "check the path in log.sinks" + (
+        f", which usually ends in {usual} for this scheme" if usual else ""
+    )
 
 
 def suggest_otlp(sink: Sink) -> str:
     if sink.port == OTLP_PORT and not sink.path.endswith(OTLP_PATH):
-        sink = replace(sink, target=OTLP_PATH)
+        sink = replace(sink, target=OTLP_PATH + sink.target.removeprefix(sink.path))
     return f"for an OTLP receiver, use {format_url(change_format(sink, 'otlp'))}"
 
 
@@ -245,13 +249,17 @@ def suggest_location(sink: Sink, location: str) -> str:
         moved = None
     if moved is None or moved.kind not in ("http", "https"):
         return "check its address in log.sinks"
-    sink = replace(sink, host=moved.host, port=moved.port, target=moved.target)
-    kind = name_http_scheme(sink.format, is_tls=moved.is_tls)
-    return f"its address in log.sinks should be {format_url(change_scheme(sink, kind))}"
+    if moved.host != sink.host or (sink.is_tls and not moved.is_tls):  # the credentials must not go there
+        return (
+            f"check the address and the credentials in log.sinks: {redact_secrets(url.geturl())} "
+            "may be a sign-in page, or the collector's new address"
+        )
+    sink = replace(sink, port=moved.port, target=moved.target)
+    return f"its address in log.sinks should be {format_url(change_tls(sink, is_tls=moved.is_tls))}"
 
 
 def _format_with_tls(sink: Sink) -> str:
-    return format_url(change_scheme(sink, name_http_scheme(sink.format, is_tls=True)))
+    return format_url(change_tls(sink, is_tls=True))
 
 
 def _suggest_credentials(sink: Sink) -> str:
@@ -262,6 +270,9 @@ def _suggest_credentials(sink: Sink) -> str:
         return "check the credentials: the file that the option authorization names"
     if any(each.lower().startswith("authorization:") for each in sink.option_values("header")):
         return "check the credentials: the Authorization header in the URL"
+    if sink.option("header"):
+        advice = advise_option(sink, "authorization=FILE")
+        return f"check the credentials: the key in the option header; if that holds no key, {advice}"
     return (
         f"check the credentials: to send some, {advise_option(sink, 'authorization=FILE')}, "
         f"or {format_option(sink, 'header=NAME:VALUE')} for an API key"

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from gossip.common.config.sinks import Sink
 from gossip.core.redaction import redact_secrets
-from gossip.core.sink_schemes import SCHEMES, SinkFormat, name_http_scheme
+from gossip.core.sink_schemes import SCHEMES, SinkFormat, name_scheme
 
 _HIDDEN: Final = "…"
 
@@ -30,35 +30,46 @@ def advise_option(sink: Sink, option: str) -> str:
 
 
 def change_scheme(sink: Sink, kind: str) -> Sink:
-    """Return the sink with another scheme, and without the options and the query that this scheme lacks."""
+    """Return the sink with another scheme, and without the options that this scheme lacks."""
     scheme = SCHEMES[kind]
     allowed = scheme.options if scheme.format == sink.format else scheme.options - {"type"}
     options = tuple((name, value) for name, value in sink.options if name in allowed)
-    target = sink.target if scheme.options_mark == "#" else sink.path
-    return replace(sink, kind=kind, target=target, options=options)
+    return replace(sink, kind=kind, options=options)
 
 
 def change_format(sink: Sink, sink_format: SinkFormat) -> Sink:
     """Return the HTTP sink that posts another format to the same place."""
-    return change_scheme(sink, name_http_scheme(sink_format, is_tls=sink.is_tls))
+    return change_scheme(sink, name_scheme(sink_format, "http", is_tls=sink.is_tls))
+
+
+def change_tls(sink: Sink, *, is_tls: bool) -> Sink:
+    """Return the sink with the same format and transport, with or without TLS. There must be one."""
+    return change_scheme(sink, name_scheme(sink.format, sink.scheme.transport, is_tls=is_tls))
 
 
 def format_url(sink: Sink, added_query: str = "") -> str:
-    """Return a collector's whole URL, followed by a remark if a secret had to be left out.
+    """Return a collector's whole URL, followed by remarks on what had to be left out.
 
+    A word always follows the URL, because a full stop or a semicolon would be copied with it.
     `added_query` has further parameters for the collector. Unlike the sink's own, their values are shown.
     """
     host = f"[{sink.host}]" if ":" in sink.host else sink.host
     user = f"{_HIDDEN}@" if sink.user_and_password else ""
     port = "" if sink.port == sink.scheme.default_port else f":{sink.port}"
+    target = sink.target if sink.scheme.options_mark == "#" else sink.path
     # Whatever the new scheme, a path may come from an `http` sink, and hold its token.
-    location = redact_secrets(f"http://{host}{port}{sink.target}").removeprefix("http://")
+    location = redact_secrets(f"http://{host}{port}{target}").removeprefix("http://")
     url = f"{sink.kind}://{user}{location}"
     if added_query:
         url += ("&" if "?" in location else "?") + added_query
     if sink.options:
         url += sink.scheme.options_mark + "&".join(_format_given_option(*each) for each in sink.options)
-    return f"{url} with your own value for each {_HIDDEN}" if _HIDDEN in url else url
+    advice = f"{url} with your own value for each {_HIDDEN}" if _HIDDEN in url else f"{url} instead"
+    if target != sink.target:
+        advice += (
+            f"; the query cannot be kept, so append {format_option(sink, 'header=NAME:VALUE')} for a key"
+        )
+    return advice
 
 
 def _format_given_option(name: str, value: str) -> str:

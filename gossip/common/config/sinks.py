@@ -270,13 +270,13 @@ def find_misplaced_options(items: Sequence[str]) -> Iterator[str]:
         if sink.kind == "file" and (found := re.search(r"[?#&]\w+=[^/]*$", sink.target)):
             yield (
                 f"log.sinks: {format_value(found[0])} is part of the file's name; "
-                "the only option of a file is ?level=LEVEL"
+                "a file takes ?level=LEVEL and no other option"
             )
         elif sink.is_http and re.search(f"[?&]level=({'|'.join(LEVELS)})(&|$)", sink.target):
             mark = "&" if sink.options else "#"
             yield (
                 f"log.sinks: the query of an {sink.kind} sink is sent to the collector; "
-                f"to set the sink's level, remove it there and end the URL with {mark}level=LEVEL"
+                f"to set the sink's level, remove it there and end the URL with {mark}level=LEVEL instead"
             )
         elif not sink.is_local and (found := _find_swallowed_option(item, sink)):
             yield (

@@ -63,6 +63,14 @@ def judge_answer(request: SentRequest, response: Response, now: float) -> Receip
         rejected, message = otlp.parse_partial_success(response.body if is_protobuf else body.json)
         if rejected or message:
             return Receipt(rejected, _sanitize(request, message))
+    if body.start and isinstance(verdict := _judge_body(request, response, body.start), OSError):
+        return verdict
+    return _judge_body(request, response, body)
+
+
+def _judge_body(request: SentRequest, response: Response, body: Body) -> Receipt | OSError:
+    """Return the verdict on the body of a 2xx response, or on its start."""
+    sink = request.sink
     if (api := describe_http_api(sink.format).name) and _is_html(response) and body.line.startswith("<"):
         hint = log_endpoints.suggest_path(sink)
         return OSError(errno.EPROTO, f"the answer is a web page, not {api}; {hint}")
@@ -104,9 +112,9 @@ def _explain_refusal(request: SentRequest, response: Response, body: Body, now: 
 
 def _find_hint(request: SentRequest, response: Response, body: Body) -> str:
     if 300 <= response.status < 400 and (location := response.headers.get("Location")):
-        return _sanitize(
-            request, log_endpoints.suggest_location(request.sink, location), _LOCATION_HINT_MAX_CHARS
-        )
+        hint = log_endpoints.suggest_location(request.sink, location)
+        # The URL must stay usable, so keep what the sink's name shows anyway, such as a parameter's name.
+        return _sanitize(request, hint, _LOCATION_HINT_MAX_CHARS, public=redact_secrets(request.sink.name))
     if response.status in (401, 403) and response.redirected_to:
         host = _sanitize(request, response.redirected_to)
         return f"credentials are not redirected to {host}: put that host in log.sinks"
@@ -131,11 +139,10 @@ def _is_otlp_receiver(sink: Sink, response: Response, body: Body) -> bool:
     return sink.path.endswith(f"/otlp{OTLP_PATH}") or '"partialSuccess"' in body.line
 
 
-def _sanitize(request: SentRequest, text: str, max_chars: int = _QUOTE_MAX_CHARS) -> str:
+def _sanitize(request: SentRequest, text: str, max_chars: int = _QUOTE_MAX_CHARS, public: str = "") -> str:
     """Make a collector's text short and printable. Some collectors echo the credential they reject."""
     sink = request.sink
-    query_values = re.sub(r"[?&]\w+=(?=[^=&])|^\?", " ", sink.target.removeprefix(sink.path))
-    secrets = _SECRETS.findall(" ".join((query_values, *request.credentials.values())))
+    secrets = _SECRETS.findall(" ".join((sink.target.partition("?")[2], *request.credentials.values())))
     redacted_name = redact_secrets(sink.name)  # an error page may quote the path, with its token
     secrets += [part for part in sink.path.split("/") if part not in redacted_name]
     scheme, _, encoded = request.credentials.get("Authorization", "").partition(" ")
@@ -144,5 +151,6 @@ def _sanitize(request: SentRequest, text: str, max_chars: int = _QUOTE_MAX_CHARS
         with suppress(ValueError):
             secrets += _SECRETS.findall(b64decode(encoded).decode().partition(":")[2])
     for secret in secrets:
-        text = text.replace(secret, "…").replace(secret.replace("/", "\\/"), "…")  # as PHP writes JSON
+        if secret not in public:
+            text = text.replace(secret, "…").replace(secret.replace("/", "\\/"), "…")  # as PHP writes JSON
     return printable(text[:max_chars])

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple, Protocol
 
 from gevent import Timeout, ssl
 
-from gossip.common.config.sink_advice import advise_option
+from gossip.common.config.sink_advice import advise_option, change_tls, format_url
 from gossip.common.config.sinks import Sink
 from gossip.core.text import describe_error
 from gossip.server.net.outbound.http_messages import is_certificate_refusal
@@ -90,7 +90,11 @@ def _tls_hint(error: BaseException | None, sink: Sink) -> str:
         private_ca_hint = f"if the collector has a private CA, {advise_option(sink, 'ca=FILE')}"
         return _VERIFY_HINTS.get(error.verify_code, private_ca_hint)
     if is_certificate_refusal(error):
-        remedy = "check the option cert" if sink.option("cert") else advise_option(sink, "cert=FILE")
-        return f"the collector requires a client certificate that it trusts: {remedy}"
-    reason = getattr(error, "reason", None) if isinstance(error, ssl.SSLError) else None
-    return "the port does not use TLS: check the sink's scheme" if reason == "WRONG_VERSION_NUMBER" else ""
+        return f"the collector requires a client certificate that it trusts: {advise_certificate(sink)}"
+    if isinstance(error, ssl.SSLError) and getattr(error, "reason", None) == "WRONG_VERSION_NUMBER":
+        return f"the port does not use TLS: use {format_url(change_tls(sink, is_tls=False))}"
+    return ""
+
+
+def advise_certificate(sink: Sink) -> str:
+    return "check the option cert" if sink.option("cert") else advise_option(sink, "cert=FILE")

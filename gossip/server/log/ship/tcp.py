@@ -17,21 +17,23 @@ from typing import Any, Final
 from gevent import socket, ssl
 from gevent.socket import wait_read, wait_write
 
-from gossip.common.config.sink_advice import change_scheme, format_url
+from gossip.common.config.sink_advice import change_tls, format_url
 from gossip.common.config.sinks import Sink
 from gossip.common.util.system import try_setsockopt
 from gossip.core.text import describe_error
-from gossip.server.log.ship.delivery import DeliveryError, DeliveryTimeoutError, tls_options
+from gossip.server.log.ship.delivery import (
+    DeliveryError,
+    DeliveryTimeoutError,
+    advise_certificate,
+    tls_options,
+)
 from gossip.server.net.outbound import dial
 from gossip.server.net.outbound.https import start_tls
 
 PROMPT_S: Final = 0.5  # a collector accepts, refuses or closes a connection within this time
 _READ_BYTES: Final = 65_536
 _TCP_CLOSE_S: Final = 0.2  # twice this still counts as a prompt close
-_ANONYMOUS_TLS_HINT: Final = (
-    "if the collector uses anonymous TLS, give it a certificate as in the sample rsyslog.conf; "
-    "otherwise its own log should say why it ended the handshake"
-)
+_ANONYMOUS_TLS_HINT: Final = "if it uses anonymous TLS, give it a certificate as in the sample rsyslog.conf"
 RESET_HINT: Final = (
     "if it always closes with a reset, set confirm=sent without confirm_s, or in Fluentd linger_timeout 1"
 )
@@ -50,21 +52,17 @@ def connect(sink: Sink) -> Any:
     try:
         return start_tls(sock, sink.host, tls_options(sink)) if sink.is_tls else sock
     except DeliveryTimeoutError:
-        plain = "relp" if sink.scheme.transport == "relp" else "syslog+tcp"
-        hint = f"if the port does not use TLS, use {format_url(change_scheme(sink, plain))}"
+        hint = f"if the port does not use TLS, use {format_url(change_tls(sink, is_tls=False))}"
         raise DeliveryError("no answer to the TLS handshake", hint=hint) from None
     except OSError as error:
-        if not _is_handshake_abandoned(error):
+        if isinstance(error, ConnectionError | ssl.SSLEOFError | ssl.SSLZeroReturnError):
+            hint = "the collector may be full or restarting"
+        elif "ALERT_HANDSHAKE_FAILURE" in (getattr(error, "reason", None) or ""):
+            hint = f"if the collector requires a client certificate, {advise_certificate(sink)}"  # TLS 1.2
+        else:
             raise
-        # A collector that is full ends a handshake in the same way. `confirmed_stream` tests for this type.
-        raise ConnectionResetError(errno.EPROTO, f"{describe_error(error)}; {_ANONYMOUS_TLS_HINT}") from error
-
-
-def _is_handshake_abandoned(error: OSError) -> bool:
-    """Return whether a collector ended the handshake as it does if it shares no cipher with the node."""
-    if isinstance(error, ConnectionError | ssl.SSLEOFError | ssl.SSLZeroReturnError):
-        return True
-    return "ALERT_HANDSHAKE_FAILURE" in (getattr(error, "reason", None) or "")
+        reason = f"{describe_error(error)}; {hint}; {_ANONYMOUS_TLS_HINT}"
+        raise ConnectionResetError(errno.EPROTO, reason) from error  # `confirmed_stream` tests for this type
 
 
 def read_certificate(sock: Any) -> bytes:

@@ -16,6 +16,7 @@ from gevent import socket, ssl
 
 from gossip.server.net.outbound.https import UnusableFileError
 
+START_BYTES: Final = 65_536  # a refusal in this part of a body stands, whatever follows
 NO_HEADERS: Final[Mapping[str, str]] = MappingProxyType({})
 _SECONDS: Final = re.compile(r"\s*([0-9]{1,30}(?:\.[0-9]*)?)\s*")
 _SECONDS_IN_JSON: Final = re.compile(r'"retry_after"\s*:\s*([0-9]{1,9}(?:\.[0-9]*)?)')
@@ -35,8 +36,8 @@ class Response(NamedTuple):
     status: int
     reason: str
     headers: Mapping[str, str]  # names are case-insensitive
-    body: bytes  # the start of the body; empty if even that was late or broken
-    is_body_broken: bool = False  # the connection failed, or the framing was invalid, after the headers
+    body: bytes  # the start of the body; it lacks whatever was late or broken
+    is_body_broken: bool = False  # the connection or the framing failed within the body's first START_BYTES
     redirected_to: str = ""  # `host:port` of the server, if a redirect led away from the credentials' origin
 
     @property

@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from html import unescape
 from typing import Any, Final, NamedTuple
 
-from gossip.server.net.outbound.http_messages import Response
+from gossip.server.net.outbound.http_messages import START_BYTES, Response
 
 _FAILURE_STATUS: Final = re.compile(r"error|fail(ed|ure)?|invalid.*|false", re.IGNORECASE)
 _HTTP_ERROR: Final = re.compile(r"[45]\d\d")
@@ -31,7 +31,6 @@ _FAILURE_PHRASE: Final = re.compile(
     r"|delivery failed|returned HTTP error|Text is required",  # Microsoft Teams connectors
     re.IGNORECASE,
 )
-_PHRASE_WITHIN_CHARS: Final = 65_536  # further on, such a phrase is more likely part of an echo
 _FAILURE_XML: Final = re.compile(r"(<\?xml[^>]*> ?)?<error(response)?( |>((?P<text>.*?)</)?)", re.IGNORECASE)
 # Single sign-on proxies and web filters answer in the receiver's place. "Error" is too common in titles.
 _FAILURE_PAGE: Final = re.compile(rf"\b({_REFUSALS}|blocked|(log|sign)[ -]?(in|on))\b", re.IGNORECASE)
@@ -54,15 +53,19 @@ class Body(NamedTuple):
 
     line: str  # the text, with single spaces for all whitespace
     json: object  # None if it is not JSON
+    start: Body | None = None  # the first START_BYTES of a longer body
 
 
 def decode_body(response: Response) -> Body:
     """Decode the body for all rules at once. It may have up to 1 MiB, so pass the result on."""
     line = " ".join(response.body.decode("utf-8", "replace").split())
+    start = None
+    if len(response.body) > START_BYTES:
+        start = decode_body(response._replace(body=response.body[:START_BYTES]))
     try:
-        return Body(line, json.loads(response.body))
+        return Body(line, json.loads(response.body), start)
     except (ValueError, RecursionError):
-        return Body(line, None)
+        return Body(line, None, start)
 
 
 def reports_error(body: Body, *, is_lenient: bool = False) -> bool:
@@ -71,6 +74,8 @@ def reports_error(body: Body, *, is_lenient: bool = False) -> bool:
     With `is_lenient`, which is for log collectors, these are no errors: an unknown `code`, a count of 0
     failures, and an error field that is filled with placeholders or has the code 200.
     """
+    if body.start and reports_error(body.start, is_lenient=is_lenient):
+        return True  # a cookie banner's "OK", far below a sign-in form, is no sign of success
     match body.json:
         case dict(fields):
             return _has_error_field(fields, is_lenient)
@@ -144,7 +149,7 @@ def _is_placeholder(value: object) -> bool:
 
 
 def _is_error_text(text: str, is_lenient: bool) -> bool:
-    if _FAILURE_PHRASE.search(text[:_PHRASE_WITHIN_CHARS]):
+    if _FAILURE_PHRASE.search(text[:START_BYTES]):  # further on, it is more likely part of an echo
         return True
     word = _FAILURE_WORD.match(text)
     return word is not None and not (is_lenient and _ZERO_COUNT.match(text, word.end()))

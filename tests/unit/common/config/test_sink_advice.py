@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 import pytest
+from gevent import ssl
 
 from gossip.common.config.lint import find_setting_warnings
 from gossip.common.config.sinks import parse_sink
@@ -40,8 +41,10 @@ def follow(url, advice):
     if found := re.search(r"add the option (\S+) at the end of the URL", advice):
         new_url = url + found[1]
     else:
-        found = re.search(r"(?:use|should be|needs) (\S+://\S+)( with your own value for each …)?$", advice)
-        new_url = found[1].replace("…", SECRET) if found[2] else found[1]
+        found = re.search(
+            r"(?:use|should be|needs) (\S+://\S+) (with your own value for each …|instead)", advice
+        )
+        new_url = found[1] if found[2] == "instead" else found[1].replace("…", SECRET)
     old, new = parse_sink(url), parse_sink(new_url)
     assert {each for each in old.options if each[0] in KEPT_OPTIONS} <= {*new.options}
     assert new.user_and_password == old.user_and_password
@@ -85,6 +88,7 @@ def test_following_a_warning_leads_to_the_endpoint_that_works(url, wanted, conte
     assert (new.host, new.port) == (old.host, old.port)
     assert new.option("type") == (old.option("type") if content_type is None else content_type)
     assert ("?key=" in new.target) == ("?key=" in old.target and new.format == "json")
+    assert ("the query cannot be kept" in warning) == ("?key=" in old.target and new.format != "json")
     assert warn(new_url) == []
     assert follow(url, refuse(url, 400)) == new_url
 
@@ -144,11 +148,8 @@ def test_following_a_hint_changes_the_scheme(url, answer, wanted, options):
     [
         ("loki+http://h/push", "https://h/push", "loki+https://h:443/push"),
         ("otlp+http://h:1/a/b", "c", "otlp+http://h:1/a/c"),
-        (
-            f"http://h/in?password={SECRET}",
-            f"//g/in/?password={SECRET}",
-            f"http://g:80/in/?password={SECRET}",
-        ),
+        (f"http://h/a?password={SECRET}", f"/b?password={SECRET}", f"http://h:80/b?password={SECRET}"),
+        (f"http://h/a?time-field={SECRET}", f"/b?time-field={SECRET}", f"http://h:80/b?time-field={SECRET}"),
     ],
 )
 def test_following_a_redirect_keeps_the_format(url, location, wanted, options):
@@ -159,6 +160,76 @@ def test_following_a_redirect_keeps_the_format(url, location, wanted, options):
 @pytest.mark.parametrize("location", ["http://[", "file:/etc/passwd", "tcp://h:1"])
 def test_a_redirect_to_no_collector_is_not_recommended(location):
     assert refuse("http://h/", 302, Location=location).endswith("; check its address in log.sinks")
+
+
+@pytest.mark.parametrize("location", ["https://sso.example.org/login", "http://h/in"])
+@pytest.mark.parametrize("url", ["https://h/#header=Key:a", "https://h/#authorization=a", "https://me:a@h/"])
+def test_credentials_are_not_attached_to_another_host_or_to_plain_http(url, location):
+    reason = refuse(url, 302, Location=location)
+    assert location in reason.split() and "should be" not in reason
+
+
+@pytest.mark.parametrize("query", ["fennel0123=1", "fennel0123", "key=fennel0123"])
+def test_any_part_of_the_query_is_removed_from_a_quoted_answer(query):
+    assert "fennel" not in refuse(f"http://h/in?{query}", 403, f"unknown key in /in?{query}".encode())
+
+
+def test_a_key_is_removed_from_the_target_of_a_redirect():
+    assert "fennel" not in refuse("http://h/in?key=fennel0123", 302, Location="/login/fennel0123")
+
+
+@pytest.mark.parametrize("url", ["http://h:5341/api/events/raw?clef&apiKey=a", "http://h:4318/in?apiKey=a"])
+def test_a_key_in_a_query_that_cannot_be_kept_moves_to_a_header(url):
+    advice = refuse(url, 400)
+    (option,) = re.findall(r"the query cannot be kept, so append (\S+)", advice)
+    assert parse_sink(follow(url, advice) + option).option("header") == "NAME:VALUE"
+
+
+@pytest.mark.parametrize(
+    ("url", "wanted"),
+    [
+        ("relp+tls://h:1?ca=a&level=info", "relp://h:1?level=info"),
+        ("syslog+tls://h:1?cert=a&key=b", "syslog+tcp://h:1"),
+        ("https://h:1/in#ca=a&gzip=no", "http://h:1/in#gzip=no"),
+    ],
+)
+def test_following_a_hint_removes_tls_and_its_options(url, wanted):
+    error = ssl.SSLError(1, "wrong version number")
+    error.reason = "WRONG_VERSION_NUMBER"
+    assert follow(url, explain_failure(error, parse_sink(url))) == wanted
+
+
+def test_new_relics_remedy_mentions_the_other_options():
+    (warning,) = warn("https://log-api.newrelic.com/log/v1#level=warning")
+    assert "the sink's other options" in warning
+
+
+def test_a_refused_key_is_not_called_missing():
+    reason = refuse(f"http://h/#header=Api-Key:{SECRET}", 401)
+    assert "the key in the option header" in reason and "to send some" not in reason
+
+
+@pytest.mark.parametrize(
+    ("url", "status"),
+    [
+        ("http://h:4318#level=info", 400),
+        ("http://h:4318?a=b", 400),
+        ("http://h/gelf", 400),
+        ("https://log-api.newrelic.com/log/v1", 400),
+        ("otlp+http://h", 404),
+        ("http://g/", 301),
+        ("http://h/", 301),
+    ],
+)
+def test_no_advice_ends_in_something_to_copy(url, status):
+    """`status` appends a full stop."""
+    assert not re.search(r"[/=]\S*$", refuse(url, status, Location="http://h/in"))
+
+
+@pytest.mark.parametrize("url", ["file:a#level=debug", "http://h/in?level=warning"])
+def test_no_warning_ends_in_an_option(url):
+    (warning,) = warn(url)
+    assert "=" not in warning.split()[-1]
 
 
 def test_following_a_hint_leads_from_relp_to_syslog():

@@ -219,7 +219,7 @@ def test_display_names_are_redacted_and_distinct(tmp_path: Path) -> None:
 )
 def test_a_level_in_the_wrong_place_gets_a_warning(sink: str, expected: str | None) -> None:
     warnings = find_setting_warnings(load_settings(sets=[f"log.sinks={sink}", SPOOL]))
-    assert [each.split()[-1] for each in warnings] == ([expected] if expected else [])
+    assert [expected in each.split() for each in warnings] == ([True] if expected else [])
 
 
 def test_no_sample_promises_more_than_its_collector_keeps() -> None:

@@ -9,7 +9,8 @@ from contextlib import closing, suppress
 import pytest
 
 from gossip.server.log.ship.rejection_counts import count_rejected
-from gossip.server.net.outbound.response_body import Body
+from gossip.server.net.outbound.http_messages import Response
+from gossip.server.net.outbound.response_body import Body, decode_body, reports_error
 from tests.support.log.collectors import event_numbers, sample_events, send_all, shipping_logs
 from tests.support.log.tcp_collector import Collector, view
 from tests.support.log.web_collector import Reply, web_collectors
@@ -47,6 +48,9 @@ def connect(tmp_path, monkeypatch):
         Reply(200, b'{"errors": ["invalid token"]}'),
         Reply(200, LONG_HEAD + b"<input type=password>"),
         Reply(200, b'{"trace": "%b", "ok": false}' % (b"x" * 1_000_000)),
+        Reply(200, b"<input type=password>" + LONG_HEAD + b"<button>OK</button>"),
+        Reply(200, b"<html>delivery failed" + b"<br>" * 20_000 + b"<title>Portal</title>"),
+        Reply(200, b'{"message": "delivery failed", "trace": "%b", "status": "ok"}' % (b"x" * 70_000)),
         Reply(200, b"Unauthorized"),
         Reply(200, b"error: 0, invalid token"),
     ],
@@ -95,6 +99,11 @@ def test_a_batch_with_failed_events_is_kept_and_not_repeated(connect, answer, tm
     assert event_numbers(refused.read_bytes().splitlines()) == [0]
 
 
+def test_a_late_success_word_does_not_deliver_an_alert_either():
+    page = b"<input type=password>" + LONG_HEAD + b"<button>OK</button>"
+    assert reports_error(decode_body(Response(200, "OK", HTML, page)))
+
+
 def test_a_bulk_answer_counts_only_its_failed_items():
     def count(**answer):
         return count_rejected(Body(json.dumps(answer), answer))
@@ -122,6 +131,7 @@ def test_a_bulk_answer_counts_only_its_failed_items():
         Reply(200, b'{"accepted": 3, "dropped_total": 17}'),
         Reply(200, b"failed=0 stored=3"),
         Reply(200, LONG_HEAD + b"<p>Stored.</p>", HTML),
+        Reply(200, LONG_HEAD + b"<input type=password><p>Stored.</p>", HTML),
         Reply(200, b"stored: " + b"an event; " * 10_000 + b"delivery failed"),
         Reply(200, b'{"error": {"code": "", "message": ""}}'),
         Reply(200, b'{"accepted": 5, "errors": {"count": 0}}'),
@@ -140,9 +150,11 @@ def test_an_ordinary_answer_is_a_delivery(connect, reply):
 
 
 @pytest.mark.parametrize("scheme", ["http", "otlp+http"])
-@pytest.mark.parametrize("length", [200_000, 1_200_000], ids=["stalls", "exceeds the limit"])
-@pytest.mark.parametrize(("start", "is_delivery"), [(b"", True), (b"<html><title>Sign in</title>", False)])
-def test_a_long_answer_without_an_end_is_judged_by_its_start(
+@pytest.mark.parametrize("length", [0, 200_000, 1_200_000], ids=["short", "stalls", "exceeds the limit"])
+@pytest.mark.parametrize(
+    ("start", "is_delivery"), [(b'{"errors": false, "fail', True), (b"<html><title>Sign in</title>", False)]
+)
+def test_an_answer_without_an_end_is_judged_by_its_start(
     scheme, length, start, is_delivery, tmp_path, monkeypatch
 ):
     monkeypatch.setenv("no_proxy", "*")

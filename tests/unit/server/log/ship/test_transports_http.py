@@ -117,7 +117,7 @@ def test_a_response_sent_before_an_early_close_is_read() -> None:
 @pytest.mark.parametrize(
     ("answer", "advice"),
     [
-        (b"301 Moved Permanently\r\nLocation: https://h/in", "should be https://h/in"),
+        (b"301 Moved Permanently\r\nLocation: https://h/in", "log.sinks: https://h/in may be"),
         (b"415 Unsupported Media Type", "add the option &type=application/json"),
     ],
 )
