@@ -57,7 +57,7 @@ def check_alerts(
     yield from check_receivers(settings.notify.urls, failing)
 
 
-def mention_problem_alerts(settings: Settings) -> Iterator[Finding]:
+def report_notify_problems(settings: Settings) -> Iterator[Finding]:
     """Say whether `notify.problems` is on, if the node has receivers. Both values are valid."""
     if not settings.notify.urls:
         return
