@@ -59,12 +59,6 @@ class _FinalResponseReader(io.BufferedReader):
 
     _is_at_start = True
 
-    def read1(self, size: int = -1, /) -> bytes:
-        """Raises ValueError for a chunk of negative size, which `http.client` would read without end."""
-        if size < 0:
-            raise ValueError("negative size")
-        return super().read1(size)
-
     def readline(self, size: int | None = -1, /) -> bytes:
         """Return the next line. Raises ValueError if there are too many interim responses."""
         line = super().readline(size)
