@@ -92,8 +92,15 @@ def _tls_hint(error: BaseException | None, sink: Sink) -> str:
     if is_certificate_refusal(error):
         return f"the collector requires a client certificate that it trusts: {advise_certificate(sink)}"
     if isinstance(error, ssl.SSLError) and getattr(error, "reason", None) == "WRONG_VERSION_NUMBER":
-        return f"the port does not use TLS: use {format_url(change_tls(sink, is_tls=False))}"
+        return f"the port does not use TLS: {_advise_plain_scheme(sink)}"
     return ""
+
+
+def _advise_plain_scheme(sink: Sink) -> str:
+    if not sink.is_tls:
+        return "correct the collector's redirect to https"
+    advice = f"use {format_url(change_tls(sink, is_tls=False))}"
+    return f"unless a redirect of the collector led there, {advice}" if sink.is_http else advice
 
 
 def advise_certificate(sink: Sink) -> str:

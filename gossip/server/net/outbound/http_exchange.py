@@ -22,6 +22,7 @@ from urllib3.util import SKIP_HEADER
 
 from gossip.server.net.outbound.bounded_response import BoundedSocket
 from gossip.server.net.outbound.http_messages import (
+    START_BYTES,
     RequestError,
     Response,
     Stage,
@@ -30,7 +31,6 @@ from gossip.server.net.outbound.http_messages import (
 )
 
 _TUNNEL_HEADERS: Final = {"Accept-Encoding": SKIP_HEADER, "User-Agent": SKIP_HEADER}  # CONNECT needs neither
-_PIECE_BYTES: Final = 65_536
 _BODY_WAIT_S: Final = 2.0  # the status is the answer, so a body that never ends must not fail the request
 
 
@@ -92,14 +92,15 @@ def _read_body(raw: HTTPResponse, bytes_max: int, deadline: float) -> tuple[Resp
     """Return the response with the start of its body, and whether the body was read to its end.
 
     The body is read in pieces, and only a piece that is late or broken is dropped. So a long body keeps its
-    start if it is slow, or if the limit on a response's size ends it in the middle of a chunk.
+    start if it is slow, or if the limit on a response's size ends it in the middle of a chunk. A short one
+    is dropped whole, because half a page may show a login box but not yet the confirmation below it.
     """
     body = bytearray()
     is_read = is_broken = False
     try:
         with Timeout(max(0.0, min(_BODY_WAIT_S, deadline - monotonic())), False):
             while len(body) < bytes_max and not is_read:
-                piece = raw.read(min(_PIECE_BYTES, bytes_max - len(body)), decode_content=False)
+                piece = raw.read(min(START_BYTES, bytes_max - len(body)), decode_content=False)
                 body += piece
                 is_read = raw.isclosed() or not piece
     except (HTTPError, ValueError):  # ValueError: a chunk has a negative size

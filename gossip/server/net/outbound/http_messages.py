@@ -36,7 +36,7 @@ class Response(NamedTuple):
     status: int
     reason: str
     headers: Mapping[str, str]  # names are case-insensitive
-    body: bytes  # the start of the body; it lacks whatever was late or broken
+    body: bytes  # the start of the body; empty if even that was late or broken
     is_body_broken: bool = False  # the connection or the framing failed within the body's first START_BYTES
     redirected_to: str = ""  # `host:port` of the server, if a redirect led away from the credentials' origin
 

@@ -199,6 +199,13 @@ def test_following_a_hint_removes_tls_and_its_options(url, wanted):
     assert follow(url, explain_failure(error, parse_sink(url))) == wanted
 
 
+def test_a_redirect_to_a_port_without_tls_is_not_blamed_on_the_sink():
+    error = ssl.SSLError(1, "wrong version number")
+    error.reason = "WRONG_VERSION_NUMBER"
+    assert explain_failure(error, parse_sink("http://h/in")).endswith("the collector's redirect to https")
+    assert "unless a redirect" in explain_failure(error, parse_sink("https://h/in"))
+
+
 def test_new_relics_remedy_mentions_the_other_options():
     (warning,) = warn("https://log-api.newrelic.com/log/v1#level=warning")
     assert "the sink's other options" in warning

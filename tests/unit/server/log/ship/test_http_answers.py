@@ -150,11 +150,17 @@ def test_an_ordinary_answer_is_a_delivery(connect, reply):
 
 
 @pytest.mark.parametrize("scheme", ["http", "otlp+http"])
-@pytest.mark.parametrize("length", [0, 200_000, 1_200_000], ids=["short", "stalls", "exceeds the limit"])
 @pytest.mark.parametrize(
-    ("start", "is_delivery"), [(b'{"errors": false, "fail', True), (b"<html><title>Sign in</title>", False)]
+    ("start", "length", "is_delivery"),
+    [
+        pytest.param(b'{"errors": false, "fail', 200_000, True, id="success that stalls"),
+        pytest.param(b'{"errors": false, "fail', 1_200_000, True, id="success above the limit"),
+        pytest.param(b"<html><title>Sign in</title>", 200_000, False, id="sign-in that stalls"),
+        pytest.param(b"<html><title>Sign in</title>", 1_200_000, False, id="sign-in above the limit"),
+        pytest.param(b"<html><input type=password>", 0, True, id="header of a page with a login box"),
+    ],
 )
-def test_an_answer_without_an_end_is_judged_by_its_start(
+def test_an_answer_without_an_end_is_judged_by_its_start_if_that_is_long(
     scheme, length, start, is_delivery, tmp_path, monkeypatch
 ):
     monkeypatch.setenv("no_proxy", "*")
