@@ -21,7 +21,9 @@ _RTL_WORD = r"[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc\U00010800-\U00010fff\U000
 _RTL_RUN = rf"{_RTL_WORD}(?:[ ._-]{_RTL_WORD})*"
 _SURROGATE = r"[\ud800-\udfff]"  # Python's stand-ins for bytes that are not valid UTF-8
 MAX_CAUSE_CHARS = 400  # of the cause of a problem, on the host that has the problem
-_PATH_CHARS = 20  # what a reason keeps of a path if its words must be cut too
+# An absolute path, or the path of a URL. The host and the query stay, because either may be the cause.
+_PATH = r"""(?a)(?:^|[ "'(=]|://[\w.:-]+)((?:/[\w.~%@+-]+)+)"""
+_FILE_NAME_CHARS = 20  # what a shortened path keeps of a longer file name
 TAG_SEPARATORS = ",;&"  # users put them between tags, but they are valid in a value
 _SECOND_TAG = re.compile(rf"(?:[{TAG_SEPARATORS}]\s*|\s+)(?=[A-Za-z][\w.-]*=)")
 
@@ -61,29 +63,21 @@ def shorten_middle(text: str, limit: int) -> str:
 
 
 def shorten_reason(text: str, limit: int) -> str:
-    """Like `shorten_middle`, but cut the longest path or URL first, so that the cause stays in whole words.
-
-    A path keeps its end, which has the file's name. A URL keeps its beginning too, for the host.
-    """
+    """Like `shorten_middle`, but if it is enough to cut the beginning of the longest path, cut only that."""
     escaped = printable(text)
     excess = len(escaped) - limit
-    path = max(filter(_is_like_path, escaped.split()), key=len, default="")
-    if excess <= 0 or len(path) <= _PATH_CHARS:
+    if excess <= 0:
+        return escaped
+    found = max(re.finditer(_PATH, escaped), key=lambda each: len(each[1]), default=None)
+    if found is None:
         return shorten_middle(escaped, limit)
-    size = len(path) - excess
-    if size < len("..."):
-        size = _PATH_CHARS
-    if "://" in path:
-        short = shorten_middle(path, size)
-    else:
-        end = path[len(path) - size + len("...") :]
-        short = "..." + end[max(0, end.find("/")) :]
-    return shorten_middle(escaped.replace(path, short), limit)
-
-
-def _is_like_path(token: str) -> bool:
-    """Return whether a token is a path or URL, and not a sentence in a script that has no spaces."""
-    return "/" in token and token[: token.index("/")].isascii()
+    path = found[1]
+    end = path[excess + len("...") :]
+    if "/" in end:
+        end = end[end.index("/") :]
+    elif len(end) < _FILE_NAME_CHARS:
+        return shorten_middle(escaped, limit)
+    return f"{escaped[: found.start(1)]}...{end}{escaped[found.end(1) :]}"
 
 
 def _escape_character(character: str) -> str:

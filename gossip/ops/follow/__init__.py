@@ -7,8 +7,8 @@ class FollowError(Exception):
     """`gossipd follow` cannot update its file now, or its `--exec` command failed.
 
     The message is one line. `summary` is for the marker, from where it may reach alerts, so it omits command
-    lines, which can contain passwords. The `location`, a file or one of its lines, precedes the message, as
-    is usual in a terminal. It ends the summary, because an alert should begin with the cause.
+    lines, which can contain passwords. The `location`, a file, precedes the message, as is usual in a
+    terminal. It ends the summary, because an alert should begin with the cause.
     """
 
     def __init__(self, message: str, *, summary: str = "", location: str = "") -> None:

@@ -182,7 +182,10 @@ class Template:
             frames = extract_tb(error.__traceback__)
             lines = [f"{each.filename}:{each.lineno}" for each in frames if not each.filename.endswith(".py")]
             location = lines[-1] if lines else location
-        return TemplateError(printable(message, 300), location=printable(location))
+        location = printable(location)
+        message = printable(message, 300)
+        # Without the directory, because a health check's reason has little room.
+        return TemplateError(f"{location}: {message}", summary=f"{Path(location).name}: {message}")
 
 
 def strip_managed_blocks(text: str) -> str:

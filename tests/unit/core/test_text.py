@@ -7,7 +7,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.core.redaction import redact_secrets
-from gossip.core.text import escape_invisible, format_significant, isolate_rtl, printable, shorten_reason
+from gossip.core.text import (
+    escape_invisible,
+    format_significant,
+    isolate_rtl,
+    printable,
+    shorten_middle,
+    shorten_reason,
+)
 
 
 @given(st.text(), st.integers(4, 50))
@@ -28,19 +35,27 @@ def test_a_reason_never_exceeds_its_limit(text: str, limit: int) -> None:
         ("disk full: /etc/nginx/conf.d/shop.conf", "disk full: /etc/nginx/conf.d/shop.conf"),
         ("the disk is full: /etc/nginx/conf.d/shop.conf", "the disk is full: .../conf.d/shop.conf"),
         ("/etc/nginx/conf.d/shop.conf: the disk is full", ".../conf.d/shop.conf: the disk is full"),
-        (
-            "the disk has no space left for it: /etc/nginx/conf.d/shop.conf",
-            "the disk has no space left for it: ...nf",
-        ),
-        (
-            "HTTP 302 to https://shop.example.org/login/by/password",
-            "HTTP 302 to https://shop...n/by/password",
-        ),
-        ("a cause without a path is cut in its middle", "a cause without a ...s cut in its middle"),
+        ("disk full: /etc/the-upstreams-of-the-shop-in-eu.conf", "disk full: ...ams-of-the-shop-in-eu.conf"),
+        ("302 to http://sso/login/by/password?e=old", "302 to http://sso.../by/password?e=old"),
+        ("/srv/a: full, as is '/srv/a/backups/daily'", "/srv/a: full, as is '.../backups/daily'"),
     ],
 )
 def test_a_cut_falls_on_the_path(text: str, short: str) -> None:
     assert shorten_reason(text, 40) == short
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        '{"error":"database_unreachable","status":503,"timestamp":"2027-01-04T18:00:00Z","path":"/health"}',
+        "<html><head><title>502_Bad_Gateway</title></head><body><center>nginx/1.22.1</center></body></html>",
+        "replicas=3/5,state=degraded,reason=quorum_lost,since=2027-01-04T18:00:00Z,leader=none,term=17",
+        "GET http://search/q?index=products&filter=available&sort=price&error=shard_unavailable failed",
+        "test: /var/lib/mysql/relay/heartbeat is older than the limit of 300 seconds, so the replica stopped",
+    ],
+)
+def test_a_reason_loses_its_middle_unless_a_path_can_take_the_whole_cut(text: str) -> None:
+    assert shorten_reason(text, 80) == shorten_middle(text, 80) != text
 
 
 def test_printable_keeps_what_is_and_escapes_the_rest() -> None:

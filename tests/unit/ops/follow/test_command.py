@@ -175,7 +175,7 @@ def test_the_marker_shows_a_template_error_until_its_repair(tmp_path):
     bench.show(look(TWO))
     bench.template.write_text("{{ nobody }}")
     bench.show(look(TWO))
-    assert marker.read_text().startswith(f"# 'nobody' is undefined: {bench.template}:1")
+    assert marker.read_text().startswith("# t.j2:1: 'nobody' is undefined")
     restarted = Bench(tmp_path)  # with a good template
     restarted.show(look(incomplete="joining"))
     assert marker.exists()
@@ -336,7 +336,6 @@ def test_a_mounted_file_is_written_in_place(tmp_path: Path) -> None:
         ("full disk", "cannot be written (No space left on device)", "/out"),
         ("large file", "longer than 1 bytes, which is the limit", "/out"),
         ("", "is empty, as after a failed save", "/t.j2"),
-        ("{{ node.tags.http }}", "'dict object' has no attribute 'http'", "/t.j2:1"),
     ],
 )
 def test_an_alert_has_the_whole_cause_and_then_the_file(tmp_path, monkeypatch, fault, cause, file):
