@@ -129,6 +129,7 @@ def issue(
     days: tuple[float, float] = (-300, 300),
     key_of: Issued | None = None,
     is_ca: bool = True,
+    names_serial: bool = False,
 ) -> Issued:
     """Return a certificate for loopback. `days` are its start and end, counted from now."""
     key = key_of.key if key_of else generate_private_key(SECP256R1())
@@ -136,11 +137,15 @@ def issue(
     issuer, signer = (parent.cert.subject, parent.key) if parent else (name, key)
     start, end = (NOW + timedelta(each) for each in days)
     builder = x509.CertificateBuilder(issuer, name, key.public_key(), x509.random_serial_number(), start, end)
+    authority = x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key())
+    if parent and names_serial:
+        names = [x509.DirectoryName(parent.cert.issuer)]
+        authority = x509.AuthorityKeyIdentifier(authority.key_identifier, names, parent.cert.serial_number)
     for extension in (
         x509.BasicConstraints(ca=is_ca, path_length=None),
         x509.SubjectAlternativeName([x509.IPAddress(ip_address(HOST))]),
         x509.SubjectKeyIdentifier.from_public_key(key.public_key()),
-        x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()),
+        authority,
     ):
         builder = builder.add_extension(extension, critical=False)
     return Issued(builder.sign(signer, hashes.SHA256()), key)

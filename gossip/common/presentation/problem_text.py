@@ -67,9 +67,9 @@ _TEMPLATES: Final[Mapping[AnnouncedKind, ProblemText]] = {
     ),
 }
 _EXPIRING_CA: Final = ProblemText(
-    "the certificate of {} is about to expire",
+    "the certificate of the CA {} is about to expire",
     "renew that CA's certificate in tls.ca or tls.cert, and run `gossipd reload`, on every host that has it",
-    "the certificate of {} is no longer about to expire",
+    "the certificate of the CA {} is no longer about to expire",
 )
 
 

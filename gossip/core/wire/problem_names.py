@@ -15,7 +15,7 @@ PROBLEM_PREFIX: Final = "gossipd:"
 # The reason of a problem from before a restart that has not lasted again yet. It causes no new alert.
 UNCONFIRMED: Final = "not confirmed yet"
 _NAME_CHARS_MAX: Final = 64  # as for a check
-_COMMON_NAME: Final = r"(?:^|[,+])(CN=(?:\\.|[^,+])+)"  # in a distinguished name (RFC 4514)
+_COMMON_NAME: Final = r"(?:^|[,+])CN=((?:\\.|[^,+])+)"  # in a distinguished name (RFC 4514)
 
 AnnouncedKind = Literal[
     "service_unhealthy",

@@ -14,6 +14,7 @@ from gossip.common.config.loader import advertised_address, get_setting_value
 from gossip.common.config.sinks import is_local_sink
 from gossip.common.presentation.member_text import format_failure_cause
 from gossip.common.presentation.phrases import REJECTION_REASONS, escape_cause, escape_text, format_clock_skew
+from gossip.common.presentation.problem_text import describe_problem
 from gossip.common.util.program import adapt_references, manual_page_reference
 from gossip.core.events import CLOCK_AHEAD, Event, PullFailed
 from gossip.core.redaction import format_setting
@@ -21,6 +22,7 @@ from gossip.core.settings import SettingDifference, Settings
 from gossip.core.text import printable
 from gossip.core.user_messages import describe_rejection
 from gossip.core.wire.address import Address, is_loopback
+from gossip.core.wire.problem_names import ProblemName
 from gossip.server.api import Problem
 from gossip.server.log.daemon_events import KeyExposed
 from gossip.server.net.tls.events import TlsCertificateExpiring, TlsCrlExpired
@@ -287,12 +289,18 @@ def describe_unreachable_manager(path: str, why: str) -> Problem:
     return Problem("service_manager", "warning", path, summary, escape_cause(why), remedy)
 
 
-def describe_tls_warning(event: Event) -> Problem | None:
-    """Describe the problem with the node's TLS files that `event` warns about, if it does."""
+def describe_tls_warning(event: Event, own_subject: str | None) -> Problem | None:
+    """Describe the problem with the node's TLS files that `event` warns about, if it does.
+
+    `own_subject` is that of the node's certificate, if known. Any other certificate is a CA's.
+    """
     match event:
         case TlsCertificateExpiring(subject, not_after):
             summary = f"The certificate of {escape_text(subject)} expires on {not_after}"
-            remedy = f"replace the certificate: {manual_page_reference('SECURITY.md')}"
+            action = "replace the certificate"
+            if own_subject not in (None, subject):
+                action = describe_problem(ProblemName("certificate_expiring", subject)).remedy
+            remedy = f"{action}: {manual_page_reference('SECURITY.md')}"
             return Problem("certificate_expiring", "warning", subject, summary, "", remedy)
         case TlsCrlExpired(issuer, next_update):
             summary = f"The CRL of {escape_text(issuer)} expired on {next_update}"

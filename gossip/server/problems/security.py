@@ -24,6 +24,7 @@ from gossip.core.redaction import redact_setting
 from gossip.core.settings import Settings
 from gossip.server.api import Problem
 from gossip.server.log.daemon_events import KeyExposed
+from gossip.server.net.tls.events import TlsCertificate
 from gossip.server.problems import own_problems
 
 _CONTAINER_SECRETS_DIR = "/run/secrets"  # Docker's secrets are visible only inside the container
@@ -33,7 +34,12 @@ def find_security_problems(
     settings: Settings, exposed: Iterable[KeyExposed], tls_events: Iterable[Event] = ()
 ) -> Iterator[Problem]:
     """Yield the warnings in `tls_events`, an open cluster, and the `exposed` keys that are still readable."""
-    yield from filter(None, map(own_problems.describe_tls_warning, tls_events))
+    own_subject = None
+    for event in tls_events:
+        if isinstance(event, TlsCertificate):
+            own_subject = event.subject
+        elif warning := own_problems.describe_tls_warning(event, own_subject):
+            yield warning
     if is_open_to_all(settings):
         yield own_problems.describe_open_node(settings)
     for key in exposed:

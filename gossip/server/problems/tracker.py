@@ -61,6 +61,7 @@ class ProblemTracker:
         self._hooks: dict[str, _Report] = {}
         self._rejected_records: dict[Address, Problem] = {}
         self._expiries: dict[tuple[str, str], Problem] = {}  # of the TLS files in use
+        self._own_subject: str | None = None  # of the certificate in use
         self._renewal_error = ""
         self._outdated_reload_error = ""  # about TLS files that have failed to load again since
         self._exhausted: set[str] = set()
@@ -102,14 +103,15 @@ class ProblemTracker:
                 if self._renewal_error and self._renewal_error == self._node.config.reload_error:
                     self._outdated_reload_error = self._renewal_error
                 self._renewal_error = reason
-            case TlsCertificate():  # the warnings that apply to the new files follow
+            case TlsCertificate(subject=subject):  # the warnings that apply to the new files follow
+                self._own_subject = subject
                 self._expiries.clear()
                 self._renewal_error = ""
             case ResourceExhaustionBegan(resource):
                 self._exhausted.add(resource)
             case ResourceExhaustionEnded(resource):
                 self._exhausted.discard(resource)
-            case _ if warning := own_problems.describe_tls_warning(event):
+            case _ if warning := own_problems.describe_tls_warning(event, self._own_subject):
                 self._expiries[warning.kind, warning.subject] = warning
 
     def clear_hook_failures(self) -> None:

@@ -100,6 +100,22 @@ def is_issued_by(certificate: bytes, ca: bytes) -> bool:
     return True
 
 
+def names_other_issuer(certificate: bytes, ca: bytes) -> bool:
+    """Return whether the authorityKeyIdentifier of `certificate` has a serial number that is not the CA's.
+
+    Easy-RSA adds that number, and OpenSSL then refuses a renewal of the CA, even with the same name and key.
+    Both arguments are in DER. Return False for anything that cannot be parsed.
+    """
+    try:
+        extensions = load_certificate(certificate).extensions
+        authority = extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value
+        serial = authority.authority_cert_serial_number
+        with warnings.catch_warnings(action="ignore", category=CryptographyDeprecationWarning):  # serial 0
+            return serial is not None and serial != load_certificate(ca).serial_number
+    except (x509.ExtensionNotFound, *PARSE_ERRORS):
+        return False
+
+
 def format_name(name: x509.Name) -> str:
     """Format a distinguished name as in RFC 4514, shortened and made printable."""
     return printable_name(name.rfc4514_string())

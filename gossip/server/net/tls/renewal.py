@@ -48,9 +48,7 @@ def due_dates(identity: TlsIdentity, now: float) -> list[float]:
 
     A certificate that is not valid yet is due too, because peers refuse it.
     """
-    periods = [
-        (cert.not_before, cert.not_after) for cert in (*identity.chain, *identity.paths.find_last(now))
-    ]
+    periods = [(cert.not_before, cert.not_after) for cert in (*identity.chain, *identity.paths.find_last())]
     premature = [end for start, end in periods if now < start.timestamp()]
     periods += [(crl.this_update, crl.next_update) for crl in identity.credentials.crls if crl.next_update]
     expiring = [end for start, end in periods if expires_soon(start, end, now)]

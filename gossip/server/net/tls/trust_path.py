@@ -4,7 +4,7 @@ That path is neither the chain in `tls.cert` nor the list in `tls.ca`. The chain
 may have a cross-signed certificate that nobody needs. The list may have unrelated and expired CAs.
 
 Python's `ssl` cannot verify at a future time, so this module chooses issuers as OpenSSL does: one in `tls.ca`
-if there is any, which ends the path, and otherwise one in the chain. Of several, the first valid one counts.
+if there is any, which ends the path, and otherwise one in the chain.
 Peers are assumed to have the same `tls.ca`.
 """
 
@@ -30,24 +30,31 @@ class TrustPaths:
                 self._issuers[cert.der] = _find_issuers(cert, credentials)
 
     def find_current(self, now: float) -> list[Certificate]:
-        """Return the path that a peer verifies at `now`."""
+        """Return the path that a peer verifies at `now`. Of several issuers, the first valid one counts."""
         path = [self._leaf]
-        while issuers := [each for each in self._issuers.get(path[-1].der, ()) if each not in path]:
-            latest = max(issuers, key=lambda each: each.parsed.not_after)
-            path.append(next((each for each in issuers if _is_valid(each.parsed, now)), latest))
+        while issuers := self._list_next(path):
+            valid = (each for each in issuers if _is_valid(each.parsed, now))
+            path.append(next(valid, _choose_last(issuers)))
         return [each.parsed for each in path]
 
-    def find_last(self, now: float) -> list[Certificate]:
-        """Return the path whose expiry will lock this node out, or already has.
+    def find_last(self) -> list[Certificate]:
+        """Return the path whose expiry will lock this node out: that of the issuers that expire last.
 
         The current path may expire without harm, as when `tls.ca` has a root and its renewal.
         """
-        last = path = self.find_current(now)
-        while all(_is_valid(each, now) for each in path):
-            last = path
-            now = min(each.not_after.timestamp() for each in path)
-            path = self.find_current(now)
-        return last
+        path = [self._leaf]
+        while issuers := self._list_next(path):
+            path.append(_choose_last(issuers))
+        return [each.parsed for each in path]
+
+    def _list_next(self, path: list[LoadedCertificate]) -> list[LoadedCertificate]:
+        # A self-signed certificate may be in both files, and only a node's is parsed with its addresses.
+        seen = {each.der for each in path}
+        return [each for each in self._issuers.get(path[-1].der, ()) if each.der not in seen]
+
+
+def _choose_last(issuers: list[LoadedCertificate]) -> LoadedCertificate:
+    return max(issuers, key=lambda each: each.parsed.not_after)
 
 
 def _is_valid(cert: Certificate, now: float) -> bool:
@@ -56,10 +63,11 @@ def _is_valid(cert: Certificate, now: float) -> bool:
 
 def _find_issuers(cert: LoadedCertificate, credentials: Credentials) -> list[LoadedCertificate]:
     """Return the trusted CAs that have signed `cert`, or else those in the chain."""
-    from gossip.server.net.tls.parsing import is_issued_by
+    from gossip.server.net.tls.parsing import is_issued_by, names_other_issuer
 
     known = (*credentials.cas, *credentials.chain[1:])
     named = [ca for ca in known if ca.parsed.subject.casefold() == cert.parsed.issuer.casefold()]
+    named = [ca for ca in named if not names_other_issuer(cert.der, ca.der)]
     # OpenSSL accepts some signatures and spellings of names that `cryptography` does not.
     signers = [ca for ca in named if is_issued_by(cert.der, ca.der)] or named
     return [ca for ca in signers if ca in credentials.cas] or signers

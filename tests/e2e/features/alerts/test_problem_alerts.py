@@ -88,8 +88,8 @@ def test_a_reload_that_replaces_a_failing_sink_is_no_recovery(spawn, tmp_path):
 @pytest.mark.parametrize(
     ("version", "text"),
     [
-        (Node, "the certificate of CN=Root is about to expire (the CA is valid until"),
-        (Version0140, "gossipd:certificate_expiring:CN=Root has been failing"),
+        (Node, "the certificate of the CA Root is about to expire (the CA is valid until"),
+        (Version0140, "gossipd:certificate_expiring:Root has been failing"),
     ],
 )
 def test_a_root_that_is_only_in_the_ca_file_causes_an_alert(spawn, tmp_path, version, text):
@@ -104,10 +104,11 @@ def test_a_root_that_is_only_in_the_ca_file_causes_an_alert(spawn, tmp_path, ver
     web.ask("set notify.problems true")
     (alert,) = sender.wait_event("people_told")
     assert text in alert["text"]
-    assert ["CN=Root" in line for line in web.ask("status") if "expire" in line] == [True]
+    (warning,) = (line for line in web.ask("status") if "expire" in line)
+    assert "CN=Root" in warning and "tls.ca" in warning
 
     write_chain(tmp_path / "tls", chain, [root, issue("CN=Root", key_of=root)])  # needs no reload
-    web.wait_event("problem_withdrawn", problem="gossipd:certificate_expiring:CN=Root")
+    web.wait_event("problem_withdrawn", problem="gossipd:certificate_expiring:Root")
 
 
 def test_doctor_tries_the_fallback_check(spawn):

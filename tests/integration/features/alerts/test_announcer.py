@@ -317,17 +317,19 @@ def test_a_certificate_is_late_as_in_the_prometheus_rule(site, tmp_path, days, d
 
 def test_each_late_certificate_is_a_problem_of_its_own(site, tmp_path):
     def load(root_days, issuer_days, own_days):
-        root = issue("CN=Example Corporation Root CA,O=Example Corporation,C=US", days=(-3000, root_days))
+        root = issue(
+            "CN=example.com Certification Authority,O=Example Corporation,C=US", days=(-3000, root_days)
+        )
         issuer = issue("CN=Issuer", root, days=(-300, issuer_days))
         own = issue("CN=lb", issuer, days=(-90, own_days), is_ca=False)
         site.lb.daemon.tls = TlsParty(write_chain(tmp_path, [own, issuer], [root])).tls
         return [name.removeprefix("certificate_expiring") for name in site.after(0)]
 
-    root = ":CN=Example Corporation Root CA"
+    root = ":example.com Certification Authority"
     assert load(99, 99, 99) == []
     assert load(5, 99, 99) == [root]
-    assert load(5, 5, 5) == [root, "", ":CN=Issuer"]
-    assert load(99, 5, 99) == [":CN=Issuer"]
+    assert sorted(load(5, 5, 5)) == ["", ":Issuer", root]
+    assert load(99, 5, 99) == [":Issuer"]
     assert load(99, 99, 99) == []
 
 

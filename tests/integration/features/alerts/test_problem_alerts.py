@@ -81,8 +81,8 @@ def test_one_ca_gets_one_alert_however_late_each_node_announces_it(monkeypatch, 
         announce(site, number)
     site.wait(100)
     failure, recovery = (text for text in site.chat() if not text.startswith("Unresolved"))
-    assert failure.startswith("m1: the certificate of CN=Root is about to expire") and "tls.ca" in failure
-    assert "the certificate of CN=Root is no longer about to expire" in recovery
+    assert failure.startswith("m1: the certificate of the CA Root is about to expire") and "tls.ca" in failure
+    assert "the certificate of the CA Root is no longer about to expire" in recovery
 
 
 @pytest.mark.parametrize("filler", [0, 270])

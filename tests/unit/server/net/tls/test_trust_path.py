@@ -5,7 +5,9 @@ from datetime import timedelta
 
 import pytest
 
+from gossip.core.settings import Settings
 from gossip.server.net.tls.events import TlsCertificateExpiring
+from gossip.server.problems.security import find_security_problems
 from tests.support import launch
 from tests.support.tls import NOW, TlsParty, issue, write_chain
 
@@ -43,6 +45,11 @@ SETUPS = {
         [ISSUER],
         [issue("CN=Root", days=(2, 300), key_of=ROOT), EXPIRING],
         [],
+    ),
+    "renewed root with another serial number than the one named": (
+        [issue("CN=Issuer", EXPIRING, key_of=ISSUER, names_serial=True)],
+        [EXPIRING, ROOT],
+        ["CN=Root"],
     ),
     "former root in tls.cert": ([ISSUER, EXPIRING], [ROOT], []),
     "cross-signed root": ([ISSUER, issue("CN=Root", LEGACY, days=SOON, key_of=ROOT)], [LEGACY, ROOT], []),
@@ -86,3 +93,23 @@ def test_a_ca_for_a_day_is_late_by_its_own_lifetime(tmp_path, hours_left, is_lat
     party = TlsParty(write_chain(tmp_path, [LEAF, daily], [ROOT]), wall=NOW.timestamp)
     assert [cert.subject for cert, _ in party.tls.list_late_certificates()] == ["CN=Issuer"] * is_late
     assert [cert.subject for cert in party.tls.list_issuers()] == ["CN=Issuer", "CN=Root"]
+
+
+def test_a_renewed_root_counts_even_if_the_former_outlasts_the_node_certificate(tmp_path):
+    daily = issue("CN=node", ROOT, days=(-0.1, 0.9), is_ca=False)
+    party = TlsParty(write_chain(tmp_path, [daily], [EXPIRING, ROOT]), wall=NOW.timestamp)
+    assert party.tls.list_late_certificates() == []
+
+
+def test_a_self_signed_certificate_is_not_also_its_own_ca(tmp_path):
+    own = issue("CN=node", days=SOON, is_ca=False)
+    party = TlsParty(write_chain(tmp_path, [own], [own]), wall=NOW.timestamp)
+    assert [is_ca for _, is_ca in party.tls.list_late_certificates()] == [False]
+
+
+def test_only_the_remedy_for_a_ca_names_the_ca_file(tmp_path):
+    own = issue("CN=node", ROOT, days=SOON, is_ca=False)
+    party = TlsParty(write_chain(tmp_path, [own], [EXPIRING]), wall=NOW.timestamp)
+    problems = find_security_problems(Settings(), (), party.events)
+    names_file = {each.subject: "tls.ca" in each.remedy for each in problems if "expires" in each.summary}
+    assert names_file == {"CN=node": False, "CN=Root": True}
