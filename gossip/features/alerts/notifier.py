@@ -76,11 +76,6 @@ class _SavedState(Struct):
     checks: dict[str, list[str]] = {}
     displaced: dict[str, list[Incident]] = {}
 
-    def list_receivers(self) -> list[str]:
-        """Return the fingerprints of the receivers, without those for their departures."""
-        of_departures = {*map(derive_departure_fingerprint, self.incidents)}
-        return [each for each in self.incidents if each not in of_departures]
-
     def put_incidents(self, fingerprint: str, incidents: Sequence[Incident]) -> None:
         """Store an outbox's incidents. Older versions must not find those of displaced hosts."""
         self.incidents[fingerprint] = [each for each in incidents if not each.is_displaced]
@@ -132,7 +127,8 @@ class Notifier:
         self._outboxes: dict[str, _Outbox] = {}
         self._departure_outboxes: dict[str, _Outbox] = {}
         # The claims about receivers that this node lacks, each with its fingerprint, sender and arrival. A
-        # change of the settings reaches the nodes one by one, and the first may already have sent an alert.
+        # corrected port or scheme changes the fingerprint. The correction reaches the nodes one by one, and
+        # without the claim of the first, each would send the open alert again.
         self._foreign_claims: deque[tuple[str, Address, DeliveryClaim, Instant]] = deque(
             maxlen=_FOREIGN_CLAIMS_MAX
         )
@@ -161,12 +157,11 @@ class Notifier:
         )
         self._left_after_s = left_after_s
         before = {receiver: outbox.url for receiver, outbox in self._outboxes.items()}
-        predecessors = find_predecessors(before or dict.fromkeys(self._saved.list_receivers(), ""), wanted)
+        predecessors = find_predecessors(before, wanted)
         self._update_outboxes(self._outboxes, wanted, predecessors, is_departure=False)
         self._update_outboxes(
             self._departure_outboxes, wanted if left_after_s else {}, predecessors, is_departure=True
         )
-        self._saved = _SavedState(at=self._saved.at)  # the rest would be stale by the next change
         self._reconcile()
 
     def _update_outboxes(
@@ -189,24 +184,16 @@ class Notifier:
             backoff = self._outboxes[receiver].backoff if is_departure else ReceiverBackoff()
             outbox = _Outbox(self._node, receiver, url, backoff, is_departure=is_departure)
             outboxes[receiver] = outbox
-            for fingerprint, sender, claim, received in self._foreign_claims:
-                if fingerprint == outbox.fingerprint:
-                    outbox.scheduler.incidents.record_claim(sender, claim, received)
-            predecessor = predecessors.get(receiver, "")
-            if predecessor in stopped:
-                outbox.take_over(stopped[predecessor])
+            if predecessor := stopped.get(predecessors.get(receiver, "")):
+                for fingerprint, sender, claim, received in self._foreign_claims:
+                    if fingerprint == outbox.fingerprint:
+                        outbox.scheduler.incidents.record_claim(sender, claim, received)
+                outbox.take_over(predecessor)
             else:
-                self._restore_outbox(outbox, predecessor, is_departure=is_departure)
-
-    def _restore_outbox(self, outbox: _Outbox, predecessor: str, *, is_departure: bool) -> None:
-        """Give a new outbox what was saved for the receiver with the fingerprint `predecessor`, if any."""
-        key = derive_departure_fingerprint(predecessor) if is_departure else predecessor
-        known = self._saved.pop_incidents(key)
-        if known is None:
-            known = self._incidents_from_tombstones(is_departure=is_departure)
-        elif key != outbox.fingerprint:
-            _forget_unconfirmed(known)
-        outbox.scheduler.restore(known, self._saved.pop_charges(key), _now())
+                known = self._saved.pop_incidents(outbox.fingerprint)
+                if known is None:
+                    known = self._incidents_from_tombstones(is_departure=is_departure)
+                outbox.scheduler.restore(known, self._saved.pop_charges(outbox.fingerprint), _now())
 
     def _incidents_from_tombstones(self, *, is_departure: bool) -> list[Incident]:
         """Return a reported incident for each dead or overdue member, for an outbox with no saved state.

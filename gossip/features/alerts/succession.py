@@ -1,7 +1,8 @@
 """Decide which former receiver each receiver stands in for after a change of `notify.urls`.
 
 A successor takes over its predecessor's incidents. So a corrected URL gets the alerts that were never
-delivered, and the replacement of a working receiver gets none of them again.
+delivered, and the replacement of a working receiver gets none of them again. A receiver on another host has
+no predecessor: nothing shows that it replaces a former one, whose used-up budgets would delay its alerts.
 """
 
 from __future__ import annotations
@@ -14,9 +15,7 @@ from gossip.common.config.receivers import parse_receiver
 
 
 def _find_host(url: str) -> str:
-    """Return a receiver's host or program, or "" if its URL is unknown."""
-    if not url:
-        return ""
+    """Return a receiver's host or program."""
     receiver = parse_receiver(url)
     return urlsplit(receiver.url).hostname or receiver.name
 
@@ -27,14 +26,13 @@ _TRAITS: Final[tuple[Callable[[str, str], str], ...]] = (
     lambda _, url: url,
     lambda fingerprint, _: fingerprint,
     lambda _, url: _find_host(url),
-    lambda _, __: "",  # the rest are paired in order, as after a typo in the host's name
 )
 
 
 def find_predecessors(before: Mapping[str, str], after: Mapping[str, str]) -> dict[str, str]:
     """Map the fingerprints in `after` to those in `before`, one to one. A receiver that is added has none.
 
-    Both arguments map fingerprints to valid URLs. A URL in `before` may be "", because a snapshot has none.
+    Both arguments map fingerprints to valid URLs.
     """
     unpaired = dict(before)
     predecessors: dict[str, str] = {}

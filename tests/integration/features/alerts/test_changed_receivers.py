@@ -7,12 +7,12 @@ from tests.support.alerts.simulated_cluster import AlertingCluster
 RIGHT = "https://chat.example/hook"
 OTHER = "https://chat.example/other"
 WRONG = "https://chat.example/typo"
+ELSEWHERE = "https://pager.example/hook"
 MISTAKES = [
     WRONG,
     f"{RIGHT}#header=Authorization:expired",
     "https://chat.example:8443/hook",
     "http://chat.example/hook",
-    "https://caht.example/hook",
 ]
 
 
@@ -21,6 +21,13 @@ def change(site, *urls, pause_s=0):
     for number in range(1, len(site.nodes) + 1):
         site.set_receivers(number, *urls)
         site.wait(pause_s)
+
+
+def restart(site, number, *urls):
+    site.stop(number)
+    site.set_receivers(number, *urls, is_running=False)
+    site.revive(number)
+    site.wait(15)
 
 
 def start_outage(monkeypatch, size, *urls, refusing=(), mute=()):
@@ -50,18 +57,45 @@ def test_a_corrected_receiver_gets_the_open_alert_once(monkeypatch, size, pause_
     assert end_outage(site) == {RIGHT: ["lost", "back"]}
 
 
-@pytest.mark.parametrize("wrong", MISTAKES)
-def test_a_restart_corrects_a_receiver_as_a_reload_does(monkeypatch, wrong):
-    site = AlertingCluster(monkeypatch, 2)
-    site.refusing = {wrong}
-    change(site, wrong)
-    site.kill(2)
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_rolling_restart_corrects_a_path_as_a_reload_does(monkeypatch, size):
+    site = AlertingCluster(monkeypatch, size + 1)
+    site.refusing = {WRONG}
+    change(site, WRONG)
+    site.wait(30)
+    site.fail(size + 1, shop="HTTP 500")
+    site.set_receivers(size + 1)
     site.wait(70)
-    site.stop(1)
-    site.set_receivers(1, RIGHT, is_running=False)
-    site.revive(1)
-    site.wait(250)
+    for number in range(1, size + 1):
+        restart(site, number, RIGHT)
+    site.wait(100)
     assert site.received == {RIGHT: ["lost"]}
+
+
+@pytest.mark.parametrize("how", ["reload", "restart"])
+def test_a_receiver_on_another_host_inherits_no_alert(monkeypatch, how):
+    site = start_outage(monkeypatch, 3, WRONG, RIGHT, refusing=[WRONG])
+    if how == "reload":
+        change(site, ELSEWHERE)
+    else:
+        site.set_receivers(1)
+        restart(site, 2, ELSEWHERE)
+        restart(site, 3, ELSEWHERE)
+    assert end_outage(site) == {RIGHT: ["lost"]}
+
+
+def test_a_receiver_on_another_host_has_full_budgets(monkeypatch):
+    site = AlertingCluster(monkeypatch, 1)
+    change(site, RIGHT)
+    for _ in range(4):
+        site.fail(1, shop="HTTP 500")
+        end_outage(site)
+        site.wait(200)  # the hold-down grows with each failure
+    assert site.received[RIGHT].count("back") == 4
+    change(site, ELSEWHERE)
+    site.fail(1, shop="HTTP 500")
+    site.wait(20)
+    assert site.received[ELSEWHERE] == ["lost"]
 
 
 @pytest.mark.parametrize(("size", "pause_s"), [(1, 0), (3, 0), (3, 40)])
