@@ -26,8 +26,8 @@ _TEMPLATES: Final[Mapping[AnnouncedKind, ProblemText]] = {
         "service {} no longer lacks a healthy instance",
     ),
     "service_fallback": ProblemText(
-        "service {} depends on its fallback check",
-        "start gossipd on the hosts that left, or retire them",
+        "service {} depends on its fallback check for hosts that left, or has lost them",
+        "start gossipd on the hosts that left, or run `gossipd retire NAME` for each that will not return",
         "service {} no longer depends on its fallback check for hosts that left",
     ),
     "fallback_broken": ProblemText(

@@ -33,6 +33,7 @@ _AFTER_S: Final[Mapping[AnnouncedKind, float]] = {
 _BOOT_S: Final = 180.0  # for a service that has had no healthy instance yet, as when a whole site boots
 _REHEARSAL_S: Final = 10.0
 _LISTING_S: Final = 45.0  # the check lists a host 10 s after its leave, and a poll may come 30 s later
+_ROUNDING_S: Final = 2.0  # the start of a problem is in whole seconds
 _UNREPAIRED: Final = "unrepaired"
 
 
@@ -85,8 +86,8 @@ class TroubleFinder:
     def record_restored(self, problem: FailingCheck) -> None:
         """Note a problem from before a restart. The snapshot does not say which hosts it is about.
 
-        Hosts that left long before the problem began were probably shut down for good, and must not keep it
-        open. But if there are no others, the node has found the problem late.
+        Only a host that left shortly before the problem began can have started it. Any other may have been
+        shut down for good, together with its application, and must not keep the problem open.
         """
         service = self._name_fallback_problems().get(problem.name)
         if service is None:
@@ -94,10 +95,10 @@ class TroubleFinder:
         directory = self._node.directory
         topics = ((Index.SERVICE, service), (Index.FORMER, service))
         hosts = {view.host_id for topic in topics for view in directory.list_hosts(topic)}
-        absent = [view for view in self._node.absent() if view.host_id in hosts]
-        age_max_s = time() - problem.since + _LISTING_S
-        recent = [view for view in absent if (view.tombstone_age_s or 0.0) <= age_max_s]
-        self._awaited |= {(problem.name, view.entry.address) for view in recent or absent}
+        for view in self._node.absent():
+            left_at = time() - (view.tombstone_age_s or 0.0)
+            if view.host_id in hosts and -_ROUNDING_S <= problem.since - left_at <= _LISTING_S:
+                self._awaited.add((problem.name, view.entry.address))
 
     def may_find_troubles(self, problems: Sequence[Problem]) -> bool:
         """Return whether the node's own `problems`, or a change of a host, call for a search."""

@@ -255,22 +255,32 @@ def test_a_host_that_shuts_down_or_was_drained_keeps_no_problem_open(site, check
     assert site.after(1) == []
 
 
-def test_a_host_that_left_long_before_a_restored_problem_does_not_keep_it_open(site, checked, monkeypatch):
-    checked.stop_node("scaled-down")
-    checked.set_application("scaled-down", works=False)
-    web = checked.stop_node("web")
+@pytest.mark.parametrize(
+    ("left_after_s", "is_awaited"), [(-3600, False), (-40, True), (-10, True), (20, False)]
+)
+def test_a_restored_problem_awaits_only_a_host_that_can_have_started_it(
+    site, checked, monkeypatch, left_after_s, is_awaited
+):
+    checked.stop_node("web")
     assert site.after(60) == [FALLBACK]
     checked.set_application("web", works=False)
+    (problem,) = site.lb.daemon.check_state.problems
+    now = problem.since + 100
     absent = Daemon.absent
 
     def age(daemon):
-        return [replace(view, tombstone_age_s=3600.0 * (view.name != "web")) for view in absent(daemon)]
+        return [replace(view, tombstone_age_s=100.0 - left_after_s) for view in absent(daemon)]
 
     monkeypatch.setattr(Daemon, "absent", age)
+    monkeypatch.setattr(own_troubles, "time", lambda: now)
     checked.restart_balancer()
-    assert site.after(100) == [FALLBACK]
-    site.lb.daemon.retire(web.address)
-    assert site.after(1) == []
+    assert site.after(100) == [FALLBACK] * is_awaited
+
+
+def test_the_words_for_a_host_without_a_node_allow_for_its_failure():
+    text = describe_problem(ProblemName("service_fallback", "shop"))
+    assert "or has lost them" in text.trouble
+    assert "`gossipd retire NAME`" in text.remedy
 
 
 @pytest.mark.parametrize(
