@@ -130,6 +130,7 @@ def issue(
     key_of: Issued | None = None,
     is_ca: bool = True,
     names_serial: bool = False,
+    key_id: bytes = b"",
 ) -> Issued:
     """Return a certificate for loopback. `days` are its start and end, counted from now."""
     key = key_of.key if key_of else generate_private_key(SECP256R1())
@@ -144,7 +145,9 @@ def issue(
     for extension in (
         x509.BasicConstraints(ca=is_ca, path_length=None),
         x509.SubjectAlternativeName([x509.IPAddress(ip_address(HOST))]),
-        x509.SubjectKeyIdentifier.from_public_key(key.public_key()),
+        x509.SubjectKeyIdentifier(key_id)
+        if key_id
+        else x509.SubjectKeyIdentifier.from_public_key(key.public_key()),
         authority,
     ):
         builder = builder.add_extension(extension, critical=False)

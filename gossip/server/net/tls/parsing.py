@@ -101,17 +101,20 @@ def is_issued_by(certificate: bytes, ca: bytes) -> bool:
 
 
 def names_other_issuer(certificate: bytes, ca: bytes) -> bool:
-    """Return whether the authorityKeyIdentifier of `certificate` has a serial number that is not the CA's.
+    """Return whether the authorityKeyIdentifier of `certificate` has another serial or key ID than the CA.
 
-    Easy-RSA adds that number, and OpenSSL then refuses a renewal of the CA, even with the same name and key.
+    OpenSSL then refuses the CA, even a renewal with the same name and key. Easy-RSA adds the serial number.
     Both arguments are in DER. Return False for anything that cannot be parsed.
     """
     try:
-        extensions = load_certificate(certificate).extensions
-        authority = extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value
-        serial = authority.authority_cert_serial_number
         with warnings.catch_warnings(action="ignore", category=CryptographyDeprecationWarning):  # serial 0
-            return serial is not None and serial != load_certificate(ca).serial_number
+            issuer = load_certificate(ca)
+            extensions = load_certificate(certificate).extensions
+            authority = extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value
+            if authority.authority_cert_serial_number not in (None, issuer.serial_number):
+                return True
+            key_id = issuer.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value.digest
+            return authority.key_identifier not in (None, key_id)
     except (x509.ExtensionNotFound, *PARSE_ERRORS):
         return False
 

@@ -344,12 +344,12 @@ class TlsPolicy:
 
     def list_issuers(self) -> list[Certificate]:
         """Return the certificates of the CAs whose expiry would lock this node out."""
-        return self._identity.paths.find_last()[1:]
+        return self._identity.paths.find_last(self._wall())[1:]
 
     def list_late_certificates(self) -> list[tuple[Certificate, bool]]:
         """Return those of the node's certificate and its issuers that deserve an alert; True marks a CA."""
         now = self._wall()
-        path = self._identity.paths.find_last()
+        path = self._identity.paths.find_last(now)
         return [(cert, depth > 0) for depth, cert in enumerate(path) if is_renewal_late(cert, now)]
 
     def certificate_problem(self) -> str | None:
@@ -450,9 +450,10 @@ class TlsPolicy:
             return str(error)
         self._renewal_failed_at = None
         current = self._identity
+        now = self._wall()
         is_new = (
             identity.chain != current.chain
-            or identity.paths.find_last() != current.paths.find_last()
+            or identity.paths.find_last(now) != current.paths.find_last(now)
             or identity.credentials.crls != current.credentials.crls
         )
         if is_new and files is self._files:  # a reload that finished in the meantime takes precedence
@@ -468,7 +469,7 @@ class TlsPolicy:
             if crl.is_expired(now):
                 self._warned_at = now
                 self._emit(TlsCrlExpired(crl.issuer, crl.next_update_text))
-        for cert in self._identity.paths.find_last():
+        for cert in self._identity.paths.find_last(now):
             if expires_soon(cert.not_before, cert.not_after, now):
                 self._warned_at = now
                 days_left = round((cert.not_after.timestamp() - now) / DAY_S, 1)

@@ -19,9 +19,9 @@ from gossip.common.util.paths import expand_path
 from gossip.core.settings import TlsSettings
 from gossip.server.net.tls.certificates import Certificate
 from gossip.server.net.tls.identity import TlsIdentity
+from gossip.server.net.tls.trust_path import RENEWAL_PERIOD_MAX_S
 
 DAY_S: Final = 86_400.0
-_RENEWAL_PERIOD_MAX_S: Final = 14 * DAY_S
 _LATE_S: Final = 13 * DAY_S
 _SHORT_LIFETIME_S: Final = 60 * DAY_S
 _RETRY_MIN_S: Final = 1.0
@@ -30,7 +30,7 @@ _RETRY_MAX_S: Final = 600.0
 
 def expires_soon(start: datetime, end: datetime, now: float) -> bool:
     """Return whether a validity period is nearly over, or over, at the Unix time `now`."""
-    return end.timestamp() - now < min(_RENEWAL_PERIOD_MAX_S, (end - start).total_seconds() / 3)
+    return end.timestamp() - now < min(RENEWAL_PERIOD_MAX_S, (end - start).total_seconds() / 3)
 
 
 def is_renewal_late(cert: Certificate, now: float) -> bool:
@@ -48,7 +48,9 @@ def due_dates(identity: TlsIdentity, now: float) -> list[float]:
 
     A certificate that is not valid yet is due too, because peers refuse it.
     """
-    periods = [(cert.not_before, cert.not_after) for cert in (*identity.chain, *identity.paths.find_last())]
+    periods = [
+        (cert.not_before, cert.not_after) for cert in (*identity.chain, *identity.paths.find_last(now))
+    ]
     premature = [end for start, end in periods if now < start.timestamp()]
     periods += [(crl.this_update, crl.next_update) for crl in identity.credentials.crls if crl.next_update]
     expiring = [end for start, end in periods if expires_soon(start, end, now)]

@@ -10,8 +10,12 @@ Peers are assumed to have the same `tls.ca`.
 
 from __future__ import annotations
 
+from typing import Final
+
 from gossip.server.net.tls.certificates import Certificate, LoadedCertificate, parse_secret_name
 from gossip.server.net.tls.files import Credentials
+
+RENEWAL_PERIOD_MAX_S: Final = 14 * 86_400.0  # no certificate is due for renewal earlier
 
 
 class TrustPaths:
@@ -24,41 +28,46 @@ class TrustPaths:
     def __init__(self, credentials: Credentials) -> None:
         self._leaf = credentials.chain[0]
         self._issuers: dict[bytes, list[LoadedCertificate]] = {}  # by DER; a trusted CA has none
+        trusted = {ca.der for ca in credentials.cas}
         for cert in credentials.chain:
-            is_anchor = cert in credentials.cas and cert is not self._leaf
+            is_anchor = cert.der in trusted
+            if cert is self._leaf and cert.parsed.issuer != cert.parsed.subject:
+                is_anchor = False
             if not (is_anchor or parse_secret_name(cert.parsed.issuer)):
                 self._issuers[cert.der] = _find_issuers(cert, credentials)
 
     def find_current(self, now: float) -> list[Certificate]:
-        """Return the path that a peer verifies at `now`. Of several issuers, the first valid one counts."""
-        path = [self._leaf]
-        while issuers := self._list_next(path):
-            valid = (each for each in issuers if _is_valid(each.parsed, now))
-            path.append(next(valid, _choose_last(issuers)))
-        return [each.parsed for each in path]
+        """Return the path that a peer verifies at `now`."""
+        return self._build_path(now, renewed_until=now)
 
-    def find_last(self) -> list[Certificate]:
-        """Return the path whose expiry will lock this node out: that of the issuers that expire last.
+    def find_last(self, now: float) -> list[Certificate]:
+        """Return the path whose expiry will lock this node out.
 
-        The current path may expire without harm, as when `tls.ca` has a root and its renewal.
+        That is the current path, except that an issuer which is about to expire gives way to one that takes
+        over without a gap, as when `tls.ca` has a root and its renewal.
         """
+        return self._build_path(now, renewed_until=now + RENEWAL_PERIOD_MAX_S)
+
+    def _build_path(self, now: float, renewed_until: float) -> list[Certificate]:
         path = [self._leaf]
-        while issuers := self._list_next(path):
-            path.append(_choose_last(issuers))
+        while issuers := [each for each in self._issuers.get(path[-1].der, ()) if each not in path]:
+            issuer = _find_valid(issuers, now) or max(issuers, key=_read_expiry)
+            while now < _read_expiry(issuer) <= renewed_until:
+                if (successor := _find_valid(issuers, _read_expiry(issuer))) is None:
+                    break
+                issuer = successor
+            path.append(issuer)
         return [each.parsed for each in path]
 
-    def _list_next(self, path: list[LoadedCertificate]) -> list[LoadedCertificate]:
-        # A self-signed certificate may be in both files, and only a node's is parsed with its addresses.
-        seen = {each.der for each in path}
-        return [each for each in self._issuers.get(path[-1].der, ()) if each.der not in seen]
+
+def _read_expiry(cert: LoadedCertificate) -> float:
+    return cert.parsed.not_after.timestamp()
 
 
-def _choose_last(issuers: list[LoadedCertificate]) -> LoadedCertificate:
-    return max(issuers, key=lambda each: each.parsed.not_after)
-
-
-def _is_valid(cert: Certificate, now: float) -> bool:
-    return cert.not_before.timestamp() <= now < cert.not_after.timestamp()
+def _find_valid(issuers: list[LoadedCertificate], at: float) -> LoadedCertificate | None:
+    """Return the first issuer that is valid at a time, which is the one that OpenSSL takes."""
+    valid = (each for each in issuers if each.parsed.not_before.timestamp() <= at < _read_expiry(each))
+    return next(valid, None)
 
 
 def _find_issuers(cert: LoadedCertificate, credentials: Credentials) -> list[LoadedCertificate]:

@@ -51,6 +51,13 @@ SETUPS = {
         [EXPIRING, ROOT],
         ["CN=Root"],
     ),
+    "renewed root with another key identifier": (
+        [ISSUER, EXPIRING],
+        [EXPIRING, issue("CN=Root", key_of=ROOT, key_id=b"other")],
+        ["CN=Root"],
+    ),
+    "renewal that begins too late": ([reissue(ROOT, SOON), reissue(ROOT, (20, 300))], [ROOT], ["CN=Issuer"]),
+    "unneeded cross-signature that lasts longer": ([ISSUER, reissue(LEGACY, (-1, 301))], [ROOT, LEGACY], []),
     "former root in tls.cert": ([ISSUER, EXPIRING], [ROOT], []),
     "cross-signed root": ([ISSUER, issue("CN=Root", LEGACY, days=SOON, key_of=ROOT)], [LEGACY, ROOT], []),
     "expired cross-signature": ([ISSUER, issue("CN=Root", LEGACY, days=OVER, key_of=ROOT)], [ROOT], []),
@@ -105,6 +112,13 @@ def test_a_self_signed_certificate_is_not_also_its_own_ca(tmp_path):
     own = issue("CN=node", days=SOON, is_ca=False)
     party = TlsParty(write_chain(tmp_path, [own], [own]), wall=NOW.timestamp)
     assert [is_ca for _, is_ca in party.tls.list_late_certificates()] == [False]
+
+
+def test_a_renewed_self_signed_certificate_does_not_depend_on_its_predecessor(tmp_path):
+    former = issue("CN=node", days=SOON)
+    own = issue("CN=node", key_of=former)
+    party = TlsParty(write_chain(tmp_path, [own], [own, former]), wall=NOW.timestamp)
+    assert (party.tls.list_issuers(), party.tls.list_late_certificates()) == ([], [])
 
 
 def test_only_the_remedy_for_a_ca_names_the_ca_file(tmp_path):
