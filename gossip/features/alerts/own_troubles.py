@@ -87,7 +87,8 @@ class TroubleFinder:
         """Note a problem from before a restart. The snapshot does not say which hosts it is about.
 
         Only a host that left shortly before the problem began can have started it. Any other may have been
-        shut down for good, together with its application, and must not keep the problem open.
+        shut down for good, together with its application, and must not keep the problem open. So if several
+        hosts left at that time, none is awaited until the check has listed it for its delay again.
         """
         service = self._name_fallback_problems().get(problem.name)
         if service is None:
@@ -95,10 +96,13 @@ class TroubleFinder:
         directory = self._node.directory
         topics = ((Index.SERVICE, service), (Index.FORMER, service))
         hosts = {view.host_id for topic in topics for view in directory.list_hosts(topic)}
+        causes = []
         for view in self._node.absent():
             left_at = time() - (view.tombstone_age_s or 0.0)
             if view.host_id in hosts and -_ROUNDING_S <= problem.since - left_at <= _LISTING_S:
-                self._awaited.add((problem.name, view.entry.address))
+                causes.append(view.entry.address)
+        if len(causes) == 1:
+            self._awaited.add((problem.name, causes[0]))
 
     def may_find_troubles(self, problems: Sequence[Problem]) -> bool:
         """Return whether the node's own `problems`, or a change of a host, call for a search."""

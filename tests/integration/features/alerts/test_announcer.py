@@ -255,6 +255,16 @@ def test_a_host_that_shuts_down_or_was_drained_keeps_no_problem_open(site, check
     assert site.after(1) == []
 
 
+def test_a_host_that_shut_down_at_the_same_time_keeps_no_problem_open_after_a_restart(site, checked):
+    web = checked.stop_node("web")
+    checked.stop_node("halting")
+    checked.set_application("halting", works=False)
+    assert site.after(60) == [FALLBACK]
+    checked.restart_balancer()
+    site.lb.daemon.retire(web.address)
+    assert site.after(100) == []
+
+
 @pytest.mark.parametrize(
     ("left_after_s", "is_awaited"), [(-3600, False), (-40, True), (-10, True), (20, False)]
 )
