@@ -107,7 +107,7 @@ def names_other_issuer(certificate: bytes, ca: bytes) -> bool:
     Both arguments are in DER. Return False for anything that cannot be parsed.
     """
     try:
-        with warnings.catch_warnings(action="ignore", category=CryptographyDeprecationWarning):  # serial 0
+        with warnings.catch_warnings(action="ignore"):  # such as about serial 0, or the country "USA"
             issuer = load_certificate(ca)
             extensions = load_certificate(certificate).extensions
             authority = extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value

@@ -35,6 +35,16 @@ class TrustPaths:
                 is_anchor = False
             if not (is_anchor or parse_secret_name(cert.parsed.issuer)):
                 self._issuers[cert.der] = _find_issuers(cert, credentials)
+        self._drop_untrusted(trusted)
+
+    def _drop_untrusted(self, anchors: set[bytes]) -> None:
+        """Drop the issuers that lead to no CA in `tls.ca`, such as a cross-signature by a future root."""
+        trusted = set(anchors)
+        for _ in self._issuers:  # each pass reaches one level further down
+            trusted |= {der for der, cas in self._issuers.items() if any(ca.der in trusted for ca in cas)}
+        for der, cas in self._issuers.items():
+            # If none is left, OpenSSL has matched names that this module cannot, so all still count.
+            self._issuers[der] = [ca for ca in cas if ca.der in trusted] or cas
 
     def find_current(self, now: float) -> list[Certificate]:
         """Return the path that a peer verifies at `now`."""
@@ -43,8 +53,9 @@ class TrustPaths:
     def find_last(self, now: float) -> list[Certificate]:
         """Return the path whose expiry will lock this node out.
 
-        That is the current path, except that an issuer which is about to expire gives way to one that takes
-        over without a gap, as when `tls.ca` has a root and its renewal.
+        That is the current path, except that an issuer which is about to expire gives way to a renewal that
+        takes over without a gap. A cross-signature by another CA is no renewal: whether it can take over
+        depends on the order in which the two paths expire, and a needless warning is the lesser evil.
         """
         return self._build_path(now, renewed_until=now + RENEWAL_PERIOD_MAX_S)
 
@@ -52,8 +63,10 @@ class TrustPaths:
         path = [self._leaf]
         while issuers := [each for each in self._issuers.get(path[-1].der, ()) if each not in path]:
             issuer = _find_valid(issuers, now) or max(issuers, key=_read_expiry)
+            parents = self._issuers.get(issuer.der)
+            renewals = [each for each in issuers if self._issuers.get(each.der) == parents]
             while now < _read_expiry(issuer) <= renewed_until:
-                if (successor := _find_valid(issuers, _read_expiry(issuer))) is None:
+                if (successor := _find_valid(renewals, _read_expiry(issuer))) is None:
                     break
                 issuer = successor
             path.append(issuer)

@@ -17,6 +17,7 @@ ROOT = issue("CN=Root")
 OLD_ROOT = issue("CN=Root", days=SOON)  # the same name, with another key
 EXPIRING = issue("CN=Root", days=SOON, key_of=ROOT)
 LEGACY = issue("CN=Legacy", days=SOON)
+FUTURE = issue("CN=Future")
 ISSUER = issue("CN=Issuer", ROOT)
 LEAF = issue("CN=node", ISSUER, is_ca=False)
 
@@ -61,7 +62,12 @@ SETUPS = {
     "former root in tls.cert": ([ISSUER, EXPIRING], [ROOT], []),
     "cross-signed root": ([ISSUER, issue("CN=Root", LEGACY, days=SOON, key_of=ROOT)], [LEGACY, ROOT], []),
     "expired cross-signature": ([ISSUER, issue("CN=Root", LEGACY, days=OVER, key_of=ROOT)], [ROOT], []),
-    "cross-signed intermediate": ([reissue(LEGACY, SOON), ISSUER], [LEGACY, ROOT], []),
+    "renewed intermediate": ([reissue(ROOT, SOON), ISSUER], [ROOT], []),
+    "cross-signature by a root that is not trusted yet": (
+        [reissue(ROOT, SOON), reissue(FUTURE, (-1, 300)), FUTURE],
+        [ROOT],
+        ["CN=Issuer"],
+    ),
     "trusted intermediate": ([ISSUER], [EXPIRING, ISSUER], []),
 }
 
@@ -106,6 +112,12 @@ def test_a_renewed_root_counts_even_if_the_former_outlasts_the_node_certificate(
     daily = issue("CN=node", ROOT, days=(-0.1, 0.9), is_ca=False)
     party = TlsParty(write_chain(tmp_path, [daily], [EXPIRING, ROOT]), wall=NOW.timestamp)
     assert party.tls.list_late_certificates() == []
+
+
+def test_a_cross_signature_does_not_hide_a_root_that_expires_before_its_intermediate(tmp_path):
+    chain = [LEAF, reissue(LEGACY, (-300, 12)), ISSUER]
+    party = TlsParty(write_chain(tmp_path, chain, [LEGACY, ROOT]), wall=NOW.timestamp)
+    assert [cert.subject for cert, _ in party.tls.list_late_certificates()] == ["CN=Issuer", "CN=Legacy"]
 
 
 def test_a_self_signed_certificate_is_not_also_its_own_ca(tmp_path):
