@@ -35,16 +35,9 @@ class TrustPaths:
                 is_anchor = False
             if not (is_anchor or parse_secret_name(cert.parsed.issuer)):
                 self._issuers[cert.der] = _find_issuers(cert, credentials)
-        self._drop_untrusted(trusted)
-
-    def _drop_untrusted(self, anchors: set[bytes]) -> None:
-        """Drop the issuers that lead to no CA in `tls.ca`, such as a cross-signature by a future root."""
-        trusted = set(anchors)
         for _ in self._issuers:  # each pass reaches one level further down
             trusted |= {der for der, cas in self._issuers.items() if any(ca.der in trusted for ca in cas)}
-        for der, cas in self._issuers.items():
-            # If none is left, OpenSSL has matched names that this module cannot, so all still count.
-            self._issuers[der] = [ca for ca in cas if ca.der in trusted] or cas
+        self._trusted = trusted  # the certificates that lead to a CA in `tls.ca`
 
     def find_current(self, now: float) -> list[Certificate]:
         """Return the path that a peer verifies at `now`."""
@@ -62,11 +55,12 @@ class TrustPaths:
     def _build_path(self, now: float, renewed_until: float) -> list[Certificate]:
         path = [self._leaf]
         while issuers := [each for each in self._issuers.get(path[-1].der, ()) if each not in path]:
-            issuer = _find_valid(issuers, now) or max(issuers, key=_read_expiry)
-            parents = self._issuers.get(issuer.der)
-            renewals = [each for each in issuers if self._issuers.get(each.der) == parents]
+            issuer = _find_valid(issuers, now)
+            if issuer is None or issuer.der not in self._trusted:  # OpenSSL tries no other, so it refuses
+                issuer = issuers[0]
             while now < _read_expiry(issuer) <= renewed_until:
-                if (successor := _find_valid(renewals, _read_expiry(issuer))) is None:
+                successor = _find_valid(issuers, _read_expiry(issuer))
+                if successor is None or self._issuers.get(successor.der) != self._issuers.get(issuer.der):
                     break
                 issuer = successor
             path.append(issuer)

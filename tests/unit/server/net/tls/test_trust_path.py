@@ -62,6 +62,11 @@ SETUPS = {
     "former root in tls.cert": ([ISSUER, EXPIRING], [ROOT], []),
     "cross-signed root": ([ISSUER, issue("CN=Root", LEGACY, days=SOON, key_of=ROOT)], [LEGACY, ROOT], []),
     "expired cross-signature": ([ISSUER, issue("CN=Root", LEGACY, days=OVER, key_of=ROOT)], [ROOT], []),
+    "renewal behind a cross-signature that is not trusted": (
+        [reissue(ROOT, SOON), reissue(FUTURE, (-1, 300)), ISSUER],
+        [ROOT],
+        ["CN=Issuer"],
+    ),
     "renewed intermediate": ([reissue(ROOT, SOON), ISSUER], [ROOT], []),
     "cross-signature by a root that is not trusted yet": (
         [reissue(ROOT, SOON), reissue(FUTURE, (-1, 300)), FUTURE],
