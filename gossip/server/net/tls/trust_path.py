@@ -56,7 +56,9 @@ class TrustPaths:
         path = [self._leaf]
         while issuers := [each for each in self._issuers.get(path[-1].der, ()) if each not in path]:
             issuer = _find_valid(issuers, now)
-            if issuer is None or issuer.der not in self._trusted:  # OpenSSL tries no other, so it refuses
+            if issuer is None:
+                issuer = max(issuers, key=_read_expiry)
+            elif issuer.der not in self._trusted:  # OpenSSL tries no other, so it refuses
                 issuer = issuers[0]
             while now < _read_expiry(issuer) <= renewed_until:
                 successor = _find_valid(issuers, _read_expiry(issuer))

@@ -125,6 +125,15 @@ def test_a_cross_signature_does_not_hide_a_root_that_expires_before_its_intermed
     assert [cert.subject for cert, _ in party.tls.list_late_certificates()] == ["CN=Issuer", "CN=Legacy"]
 
 
+def test_a_slow_clock_does_not_bring_back_an_obsolete_root(tmp_path):
+    cas = [issue("CN=Root", days=(-300, -100), key_of=ROOT), issue("CN=Root", days=(-30, 300), key_of=ROOT)]
+    clock = [NOW.timestamp()]
+    party = TlsParty(write_chain(tmp_path, [LEAF, ISSUER], cas), wall=lambda: clock[0])
+    clock[0] = (NOW - timedelta(60)).timestamp()
+    assert "not valid until" in party.tls.certificate_problem()
+    assert party.tls.list_late_certificates() == []
+
+
 def test_a_self_signed_certificate_is_not_also_its_own_ca(tmp_path):
     own = issue("CN=node", days=SOON, is_ca=False)
     party = TlsParty(write_chain(tmp_path, [own], [own]), wall=NOW.timestamp)
