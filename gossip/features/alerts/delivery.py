@@ -202,10 +202,10 @@ def _post(recipient: ReceiverSpec, encode: Callable[[], Content], deadline: floa
         wait_left_s -= after_s
         gevent.sleep(after_s)
     is_success = 200 <= response.status < 300
-    answer = describe_response(response, recipient.url, headers.values())
+    body = decode_body(response)
+    answer = describe_response(response, body, recipient.url, headers.values())
     if headers and response.redirected_to and response.status in _UNAUTHORIZED:
         answer += f"; headers are not redirected to {response.redirected_to}: put that host in notify.urls"
-    body = decode_body(response)
     if is_success and not reports_error(body):
         return Receipt(
             is_queued=response.status == _ACCEPTED, odd_response=answer if is_doubtful(body) else ""

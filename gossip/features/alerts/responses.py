@@ -15,7 +15,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from gossip.core.redaction import redact_to_hosts
 from gossip.core.text import printable
 from gossip.server.net.outbound.http_messages import Response, url_authorization
-from gossip.server.net.outbound.response_body import decode_body, describe_page
+from gossip.server.net.outbound.response_body import Body, describe_page
 
 _READ_CHARS_MAX: Final = 2000
 _QUOTED_CHARS_MAX: Final = 200
@@ -30,17 +30,16 @@ _PUBLIC_WORDS: Final = frozenset(
 )
 
 
-def describe_response(response: Response, url: str, header_values: Iterable[str] = ()) -> str:
+def describe_response(response: Response, body: Body, url: str, header_values: Iterable[str] = ()) -> str:
     """Return "HTTP 400: " and the start of the body, as one printable line without the request's keys."""
-    body = decode_body(response)
     if isinstance(fields := body.json, dict):
         text = json.dumps(fields, ensure_ascii=False)
         if len(text) > _QUOTED_CHARS_MAX:  # keep the explanation in the part that is quoted
             ranked = sorted(fields.items(), key=lambda field: not _EXPLAINING_FIELD.search(field[0]))
             text = json.dumps(dict(ranked), ensure_ascii=False)
     else:
-        text = body.line
-        text = describe_page(text) or (response.text if text.startswith("<") else text)
+        is_markup = response.is_html and body.line.startswith("<")
+        text = describe_page(body.line) or ("" if is_markup else body.line)
     text = _remove_keys(redact_to_hosts(text[:_READ_CHARS_MAX]), url, header_values)
     return f"HTTP {response.status}: {printable(text, _QUOTED_CHARS_MAX)}".removesuffix(": ")
 

@@ -71,7 +71,7 @@ def judge_answer(request: SentRequest, response: Response, now: float) -> Receip
 def _judge_body(request: SentRequest, response: Response, body: Body) -> Receipt | OSError:
     """Return the verdict on the body of a 2xx response, or on its start."""
     sink = request.sink
-    if (api := describe_http_api(sink.format).name) and _is_html(response) and body.line.startswith("<"):
+    if (api := describe_http_api(sink.format).name) and response.is_html and body.line.startswith("<"):
         hint = log_endpoints.suggest_path(sink)
         return OSError(errno.EPROTO, f"the answer is a web page, not {api}; {hint}")
     if is_refusing_page(body.line):
@@ -98,7 +98,7 @@ def retry_after_s(response: Response, now: float) -> float:
 
 def _explain_refusal(request: SentRequest, response: Response, body: Body, now: float) -> DeliveryError:
     """Return the error for a response whose status is not 2xx."""
-    text = "" if _is_html(response) else body.line  # an error page adds nothing to the status
+    text = "" if response.is_html else body.line  # an error page adds nothing to the status
     if otlp.PROTOBUF in response.headers.get("Content-Type", ""):
         text = otlp.parse_status_message(response.body)
     status = f"{response.status} {_sanitize(request, response.reason)}"
@@ -127,13 +127,9 @@ def _find_hint(request: SentRequest, response: Response, body: Body) -> str:
     )
 
 
-def _is_html(response: Response) -> bool:
-    return "html" in response.headers.get("Content-Type", "").lower()
-
-
 def _is_otlp_receiver(sink: Sink, response: Response, body: Body) -> bool:
     """Return whether a 2xx response comes from an OTLP receiver, which drops all JSON that is not OTLP."""
-    is_empty_reply = body.line == "{}" and not _is_html(response)
+    is_empty_reply = body.line == "{}" and not response.is_html
     if sink.path == OTLP_PATH and (sink.port == OTLP_PORT or is_empty_reply):
         return True
     return sink.path.endswith(f"/otlp{OTLP_PATH}") or '"partialSuccess"' in body.line

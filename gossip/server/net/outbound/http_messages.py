@@ -41,9 +41,13 @@ class Response(NamedTuple):
     redirected_to: str = ""  # `host:port` of the server, if a redirect led away from the credentials' origin
 
     @property
+    def is_html(self) -> bool:
+        return "html" in self.headers.get("Content-Type", "").lower()
+
+    @property
     def text(self) -> str:
         """The body as one line, or "" for an HTML page, which adds nothing to the status."""
-        if "html" in self.headers.get("Content-Type", "").lower():
+        if self.is_html:
             return ""
         return " ".join(self.body.decode("utf-8", "replace").split())
 

@@ -29,6 +29,10 @@ def send_test_alert(sets: list[str]) -> int:
     return notify_command.main(["--test"], lambda _: (load_settings(sets=sets), SettingsSources(["a.toml"])))
 
 
+def describe(answer, url):
+    return describe_response(answer, decode_body(answer), url)
+
+
 def response(body: str, status: int = 200) -> Response:
     return Response(status, "", {"Content-Type": "text/html"}, body.encode())
 
@@ -122,22 +126,22 @@ def test_a_long_sign_in_page_is_no_delivery() -> None:
     ],
 )
 def test_an_echoed_key_is_removed(url: str, echo: str) -> None:
-    text = describe_response(response(f"chat not found for {echo}", 404), f"http://me:hunter2@h/chat{url}")
+    text = describe(response(f"chat not found for {echo}", 404), f"http://me:hunter2@h/chat{url}")
     assert text.startswith("HTTP 404: chat not found for ") and text.endswith(("…", "…/…"))
     assert echo[-6:] not in text
 
 
 def test_an_explanation_is_one_short_printable_line() -> None:
-    text = describe_response(response("no\n\x1b[2J" + "x" * 9000, 500), "http://h/")
+    text = describe(response("no\n\x1b[2J" + "x" * 9000, 500), "http://h/")
     assert text.isprintable() and len(text) < 250
-    assert describe_response(response("<html>Bad Gateway</html>", 502), "http://h/") == "HTTP 502"
+    assert describe(response("<html>Bad Gateway</html>", 502), "http://h/") == "HTTP 502"
 
 
 def test_the_explanation_is_found_in_a_page_or_a_long_object() -> None:
     page = response("<html><head><title>Blocked &amp; logged</title></head><body>…</body></html>", 403)
-    assert describe_response(page, "http://h/") == "HTTP 403: web page: Blocked & logged"
+    assert describe(page, "http://h/") == "HTTP 403: web page: Blocked & logged"
     long = response(f'{{"request":"{"x" * 300}","description":"chat not found"}}', 400)
-    assert describe_response(long, "http://h/").startswith('HTTP 400: {"description": "chat not found"')
+    assert describe(long, "http://h/").startswith('HTTP 400: {"description": "chat not found"')
 
 
 @pytest.mark.parametrize(
