@@ -155,7 +155,7 @@ def reset(conn: socket.socket) -> None:
 
 def free_addresses(count: int, host: str = "127.0.0.1") -> list[Address]:
     """Find addresses to listen on, in ascending order, which is also the order of a node's answers."""
-    found: list[Address] = []
+    found: set[Address] = set()  # in a crowded range, the search may wrap around to a port that it has
     while len(found) < count:
         (port,) = reserve_ports()
         with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
@@ -164,7 +164,7 @@ def free_addresses(count: int, host: str = "127.0.0.1") -> list[Address]:
             except OSError as error:
                 assert error.errno == errno.EADDRINUSE
                 continue
-        found.append(Address(host, port))
+        found.add(Address(host, port))
     return sorted(found)
 
 

@@ -59,6 +59,7 @@ def test_a_port_in_use_is_skipped_and_logged(start: StartDaemon) -> None:
     (own,) = free_addresses(1)
     taken = own._replace(port=own.port + 1)
     with socket.socket() as held:
+        held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # an earlier test may have used the port
         held.bind((taken.host, taken.port))
         held.listen()
         liar = start(own)
