@@ -14,14 +14,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from ipaddress import ip_network
-from itertools import chain
 from typing import Final, NamedTuple
 
 from gossip.common.presentation import member_text
 from gossip.common.presentation.location_tags import may_be_location
 from gossip.common.presentation.member_text import Condition, Label
+from gossip.common.util.slices import in_slices
 from gossip.core.detection.flapping import STABLE_S, find_flapping_start
 from gossip.core.host import HostId
 from gossip.core.views.models import HistoryEntry, MemberView, find_policy
@@ -119,42 +119,35 @@ def group_outages(
     """Group problems into outages: hosts that are down, newest first, then checks, most widespread first.
 
     `is_isolated` means that the `alive` hosts may be the partitioned side. All hosts that are down then form
-    a single outage of the kind PARTITIONED.
+    a single outage of the kind PARTITIONED. May yield.
     """
-    problems = sorted(problems, key=lambda each: (each.since, each.host.entry.address.sort_key))
+    problems = sorted(in_slices(problems), key=lambda each: (each.since, each.host.entry.address.sort_key))
     if not problems:
         return []
-    lost_now = {each.host.host_id for each in problems}
-    known = {view.host_id: view for view in (*alive, *tombstones, *(each.host for each in problems))}
+    lost_now = {each.host.host_id for each in in_slices(problems)}
+    views = (*alive, *tombstones, *(each.host for each in problems))
+    known = {view.host_id: view for view in in_slices(views)}
     total_hosts = sum(
-        view.status not in ("left", "blocked") or host in lost_now for host, view in known.items()
+        view.status not in ("left", "blocked") or host in lost_now for host, view in in_slices(known.items())
     )
-    ambiguous_names = find_ambiguous_names((view.name, view.address) for view in known.values())
-    lost: list[list[HostProblem]] = []
-    checks: dict[str, list[HostProblem]] = {}
-    for each in problems:
-        if each.check:
-            checks.setdefault(each.check, []).append(each)
-        elif matching := [other for other in lost if is_isolated or _is_same_outage(other[-1], each)]:
-            matching[-1].append(each)
-        else:
-            lost.append([each])
+    ambiguous_names = find_ambiguous_names((view.name, view.address) for view in in_slices(known.values()))
+    live = [view for view in known.values() if not view.tombstone_status]
+    census = DomainCensus(live)
     outages = []
-    for group in (*reversed(lost), *sorted(checks.values(), key=len, reverse=True)):
+    for group in in_slices(_group_problems(problems, is_isolated=is_isolated)):
         first = group[0]
         hosts = [each.host for each in group]
         hosts.sort(
             key=lambda view: view.entry.address.sort_key
         )  # so that all nodes list them in the same order
-        affected = {view.host_id for view in hosts}
-        survivors = [
-            view for host, view in known.items() if host not in affected and not view.tombstone_status
-        ]
+        survivors = live  # shared, because a day of autoscaling leaves thousands of outages
+        if affected := {view.host_id for view in hosts if not view.tombstone_status}:
+            survivors = [view for view in live if view.host_id not in affected]
         outage = Outage(
             kind=OutageKind.DEAD,  # refined below
             hosts=hosts,
             since=first.since,
-            failure_domains=find_failure_domains(hosts, survivors),
+            failure_domains=census.find_failure_domains(hosts),
             survivors=survivors,
             total_hosts=total_hosts,
             check=first.check,
@@ -182,14 +175,30 @@ def find_ambiguous_names(named: Iterable[tuple[str | None, str]]) -> set[str]:
     return {name for name, number in names.items() if name and number > 1}
 
 
-def _is_same_outage(one: HostProblem, other: HostProblem) -> bool:
-    """Return whether `other`, the later problem, began soon after `one` and has the same symptom."""
-    views = [each.host for each in (one, other)]
-    kinds = {
-        (view.status == "misbehaving", view.status == "left", view.blacklisted == _REFUSED) for view in views
-    }
-    is_together = other.since - one.since < _GROUP_WINDOW_S and one.is_flapping == other.is_flapping
-    return is_together and (one.is_flapping or len(kinds) == 1)
+def _group_problems(problems: Sequence[HostProblem], *, is_isolated: bool) -> list[list[HostProblem]]:
+    """Return the problems of each outage, in the order of `group_outages`. `problems` are oldest first."""
+    lost: list[list[HostProblem]] = []
+    latest: dict[object, list[HostProblem]] = {}  # the last group of each symptom
+    checks: dict[str, list[HostProblem]] = {}
+    for each in in_slices(problems):
+        if each.check:
+            checks.setdefault(each.check, []).append(each)
+            continue
+        symptom = None if is_isolated else _read_symptom(each)
+        group = latest.get(symptom)
+        if group is None or (not is_isolated and each.since - group[-1].since >= _GROUP_WINDOW_S):
+            group = latest[symptom] = []
+            lost.append(group)
+        group.append(each)
+    return [*reversed(lost), *sorted(checks.values(), key=len, reverse=True)]
+
+
+def _read_symptom(problem: HostProblem) -> object:
+    """Return a value that is equal for hosts that went down in the same way."""
+    if problem.is_flapping:
+        return OutageKind.FLAPPING
+    view = problem.host
+    return view.status == "misbehaving", view.status == "left", view.blacklisted == _REFUSED
 
 
 def _classify_outage(outage: Outage) -> OutageKind:
@@ -229,7 +238,7 @@ def find_problems(
 ) -> list[HostProblem]:
     """Return the problems of all hosts, except those that are drained, blocked or missing, or have left."""
     found = []
-    for view in (*tombstones, *alive):
+    for view in in_slices((*tombstones, *alive)):
         if view.drained is not None or view.unconfirmed or view.tombstone_status in ("left", "blocked"):
             continue
         if not view.tombstone_status:
@@ -307,33 +316,51 @@ def is_probably_isolated(alive_count: int, tombstones: Iterable[MemberView]) -> 
     return sum(age_s < limit_s for age_s in times) >= max(1, alive_count)
 
 
-def find_failure_domains(
-    affected: HostViews, unaffected: Collection[MemberView]
-) -> dict[str, list[MemberView]]:
-    """Return the domains, such as `rack b`, with at least two affected hosts and no unaffected host.
+class DomainCensus:
+    """Find the failure domains of any number of outages, reading the tags of `hosts` at most once."""
 
-    Each domain maps to its affected hosts. The largest comes first, and no host appears twice.
-    """
-    if len(affected) < 2 or not unaffected:
-        return {}
-    services = find_policy(chain(affected, unaffected)).services
-    port_tags = frozenset(tag for service in services for tag in service.port_tags)
-    candidates = [(view, list(_candidate_domains(view, port_tags))) for view in affected]
-    counts = Counter(domain for _, domains in candidates for domain in domains)
-    counts = Counter({domain: number for domain, number in counts.items() if number > 1})
-    for view in unaffected:
-        if not counts:  # usually after the first few hosts
-            break
-        for domain in _candidate_domains(view, port_tags):
-            counts.pop(domain, None)
-    found: dict[str, list[MemberView]] = {}
-    placed: set[HostId] = set()
-    for domain, _ in sorted(counts.items(), key=lambda share: -share[1]):
-        in_domain = [view for view, domains in candidates if domain in domains and view.host_id not in placed]
-        if len(in_domain) > 1:
-            found[domain] = in_domain
-            placed |= {view.host_id for view in in_domain}
-    return found
+    def __init__(self, hosts: HostViews) -> None:
+        self._hosts = hosts
+
+    @cached_property
+    def _port_tags(self) -> frozenset[str]:
+        return frozenset(tag for service in find_policy(self._hosts).services for tag in service.port_tags)
+
+    @cached_property
+    def _domains(self) -> dict[HostId, list[str]]:
+        return {view.host_id: [*_candidate_domains(view, self._port_tags)] for view in in_slices(self._hosts)}
+
+    @cached_property
+    def _sizes(self) -> Counter[str]:
+        return Counter(domain for view in in_slices(self._hosts) for domain in self._domains[view.host_id])
+
+    def find_failure_domains(self, affected: HostViews) -> dict[str, list[MemberView]]:
+        """Return the domains, such as `rack b`, with at least two affected hosts and no other of `hosts`.
+
+        Each domain maps to its affected hosts. The largest comes first, and no host appears twice. May yield.
+        """
+        if len(affected) < 2 or self._count_known(affected) == len(self._hosts):
+            return {}
+        by_domain: dict[str, list[MemberView]] = {}
+        for view in in_slices(affected):
+            for domain in self._domains.get(view.host_id) or _candidate_domains(view, self._port_tags):
+                by_domain.setdefault(domain, []).append(view)
+        found: dict[str, list[MemberView]] = {}
+        placed: set[HostId] = set()
+        for domain, views in sorted(by_domain.items(), key=lambda item: -len(item[1])):
+            in_domain = [view for view in views if view.host_id not in placed]
+            if len(in_domain) > 1 and self._sizes[domain] == self._count_known(views):
+                found[domain] = in_domain
+                placed |= {view.host_id for view in in_domain}
+        return found
+
+    def _count_known(self, views: HostViews) -> int:
+        return sum(view.host_id in self._domains for view in views)
+
+
+def find_failure_domains(affected: HostViews, unaffected: HostViews) -> dict[str, list[MemberView]]:
+    """Return the failure domains of a single outage; see `DomainCensus`."""
+    return DomainCensus([*affected, *unaffected]).find_failure_domains(affected)
 
 
 def find_covering_domain(domains: Mapping[str, HostViews], hosts: HostViews) -> str:
@@ -358,7 +385,7 @@ def _format_network(host: str, bits: int) -> str:
 def infer_conditions(outages: Iterable[Outage]) -> dict[HostId, Condition]:
     """Return a more specific `Condition` for each former member that an outage explains."""
     known: dict[HostId, Condition] = {}
-    for outage in outages:
+    for outage in in_slices(outages):
         if outage.kind == OutageKind.PARTITIONED:
             condition = Condition(
                 Label.PARTITIONED, "no response", "The node that reports this may itself be partitioned."

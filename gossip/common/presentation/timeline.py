@@ -14,12 +14,13 @@ from msgspec import Struct
 from gossip.common.presentation import member_text
 from gossip.common.presentation.outage import (
     NO_RESPONSE_REASONS,
+    DomainCensus,
     HostViews,
     find_ambiguous_names,
     find_covering_domain,
-    find_failure_domains,
 )
 from gossip.common.presentation.outage_text import capitalize_first
+from gossip.common.util.slices import in_slices
 from gossip.core.views.models import HistoryEntry
 
 _MERGE_WINDOW_S: Final = 10.0  # entries within this time of each other may share a line
@@ -49,17 +50,18 @@ def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -
     """Return the lines for history entries given by id, oldest first.
 
     `hosts` are all currently known hosts. They are used to name the failure domain of hosts that died or
-    returned together.
+    returned together. May yield, but not while it reads `history`.
     """
-    by_id = {str(view.host_id): view for view in hosts}
     past_names = [(each.name, str(each.member)) for each in history.values()]
-    ambiguous_names = find_ambiguous_names([*past_names, *((view.name, view.address) for view in hosts)])
     groups: list[list[tuple[int, HistoryEntry]]] = []
     for number, each in history.items():
         if groups and _can_merge(groups[-1][-1][1], each):
             groups[-1].append((number, each))
         else:
             groups.append([(number, each)])
+    by_id = {str(view.host_id): view for view in in_slices(hosts)}
+    ambiguous_names = find_ambiguous_names([*past_names, *((view.name, view.address) for view in hosts)])
+    census = DomainCensus(hosts)
     lines = []
     for (number, first), *others in groups:
         entries = [first, *(each for _, each in others)]
@@ -78,9 +80,7 @@ def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -
         )
         if is_many and first.kind in ("dead", "back") and named.keys() <= by_id.keys():
             lost = [by_id[host] for host in named]
-            domain = find_covering_domain(
-                find_failure_domains(lost, [view for view in hosts if str(view.host_id) not in named]), lost
-            )
+            domain = find_covering_domain(census.find_failure_domains(lost), lost)
             is_silent = {each.detail for each in entries} <= {*NO_RESPONSE_REASONS}
             partitioned = f"is unresponsive: no response from {len(named)} hosts"
             if domain:

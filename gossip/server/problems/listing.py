@@ -121,7 +121,7 @@ def find_host_problems(state: ClusterState) -> list[Problem]:
     """Return one problem per outage, in their order, and then the other problems of hosts. May yield."""
     own = next(view for view in state.members if view.is_own)
     reasons = _list_own_reasons(own, state.own_checks)
-    found = [_describe_outage(each, own, reasons) for each in state.outages]
+    found = [_describe_outage(each, own, reasons) for each in in_slices(state.outages)]
     check_remedy = _format_remedy(_CHECK_REMEDY)
     if unnamed := outage_text.count_unnamed_checks(state.outages):
         kind = "check_failing" if own.more_failing else "member_unhealthy"
