@@ -188,18 +188,20 @@ class Tombstones:
         """Return the addresses whose tombstones are older than `forget_after_s` or beyond `max_members`.
 
         Blocked addresses never expire, and do not count towards the limit. `retained` ones do not age.
+        Their hosts still get traffic, so they yield to the limit only if they fill half of it.
         """
         settings = self._settings.current
         surplus = len(self) - settings.gossip.max_members
         if surplus > 0:
             surplus -= sum(tombstone.state is MemberState.BLOCKED for tombstone in self)
+        has_many_retained = len(self.retained) > settings.gossip.max_members // 2
         old: list[Address] = []
         for tombstone in self:
             if tombstone.state is MemberState.BLOCKED:
                 continue
             if len(old) >= surplus and mono - tombstone.since < settings.blacklist.forget_after_s:
                 break  # all further tombstones are younger
-            if len(old) < surplus or tombstone.address not in self.retained:
+            if (len(old) < surplus and has_many_retained) or tombstone.address not in self.retained:
                 old.append(tombstone.address)
         return old
 

@@ -30,12 +30,15 @@ from gossip.core.wire.record import Record
 
 MAX_HISTORY_ENTRIES = 500
 _MAX_ENTRIES_PER_MEMBER = 50  # fewer once the log is full
+_LATEST_DEPARTURES = 20  # hosts whose entries count like those of members
 DAY_S = 86_400.0
 _SETTLING_S = 60.0  # discovery of existing members ends after a pause of this length
 _RESTART_GRACE_S = 10.0
 _DETAIL_MAX = 200  # characters
 _NAME = "name"
 _COALESCED_KINDS = frozenset({"state", "false"})  # of consecutive entries, only the last is kept
+_DEPARTED_KINDS = frozenset({*get_args(DepartureKind), "unblocked"})
+_REPUTATION_KINDS = frozenset({"unsteady", "steady", "false"})  # these may follow a departure
 
 
 class History:
@@ -61,6 +64,7 @@ class History:
         self._started_at = self._last_discovery_at = started_at
         self._log: MemberLog[HostId, HistoryEntry] = MemberLog()
         self._healthy_since: dict[HostId, float] = {}
+        self._departed: set[HostId] = set()  # the former members that have entries
         for entry in restored:
             if entry.kind == "ill" and not (entry.failing or entry.more_failing) and entry.drained is None:
                 health = parse_health_summary(0, entry.detail)  # older snapshots have only the text
@@ -216,6 +220,9 @@ class History:
             self._log.replace(host.address, entry_id, replace(entry, displaced_as=host.name))
         self._log.move_member(host.address, host)
         self._healthy_since.pop(host.address, None)
+        self._departed.discard(host.address)
+        if host in self._log.by_member:
+            self._departed.add(host)
 
     def _get_name(self, member: HostId) -> str:
         """Return a member's name from its record, or else from its last entry, or ""."""
@@ -264,6 +271,10 @@ class History:
                 self._log.remove(new.host_id, entry_id)
         if new.kind in get_args(ArrivalKind) and new.displaced_as is None:
             self._healthy_since[new.member] = new.at
+        if new.kind in _DEPARTED_KINDS or new.displaced_as is not None:
+            self._departed.add(new.host_id)
+        elif new.kind not in _REPUTATION_KINDS:
+            self._departed.discard(new.host_id)
         self._log.append(new.host_id, new)
         self.revision += 1
         self._enforce_limits(new)
@@ -273,16 +284,32 @@ class History:
         if len(self._log.entries_for(new.host_id)) > _MAX_ENTRIES_PER_MEMBER:
             self._drop_most_frequent(self._log.entries_for(new.host_id))
         if len(self._log.entries) > MAX_HISTORY_ENTRIES:
-            self._drop_most_frequent(max(self._log.by_member.values(), key=len))
+            self._drop_most_frequent(max(self._list_expendable(), key=len))
         expired = takewhile(lambda item: item[1].at < new.at - DAY_S, self._log.entries.items())
         for entry_id, entry in list(expired):
-            self._log.remove(entry.host_id, entry_id)
+            self._remove(entry.host_id, entry_id)
+
+    def _list_expendable(self) -> Iterable[Mapping[int, HistoryEntry]]:
+        """Return the entries of each host that may lose one to make room.
+
+        Three hundred short jobs must not erase what has happened to a database. But if departed hosts always
+        went first, a large cluster would forget each death at once. So they may keep half of the log.
+        """
+        departed = [self._log.entries_for(host) for host in self._departed]
+        if len(departed) > _LATEST_DEPARTURES and sum(map(len, departed)) > MAX_HISTORY_ENTRIES // 2:
+            return sorted(departed, key=max)[:-_LATEST_DEPARTURES]
+        return self._log.by_member.values()
 
     def _drop_most_frequent(self, entries: Mapping[int, HistoryEntry]) -> None:
         """Drop the oldest of these entries of the most frequent kind, so rare kinds survive."""
         ((most_frequent, _),) = Counter(entry.kind for entry in entries.values()).most_common(1)
         entry_id = next(entry_id for entry_id, entry in entries.items() if entry.kind == most_frequent)
-        self._log.remove(entries[entry_id].host_id, entry_id)
+        self._remove(entries[entry_id].host_id, entry_id)
+
+    def _remove(self, host: HostId, entry_id: int) -> None:
+        self._log.remove(host, entry_id)
+        if host not in self._log.by_member:
+            self._departed.discard(host)
 
 
 def _failure_signature(each: HistoryEntry) -> tuple[object, ...]:

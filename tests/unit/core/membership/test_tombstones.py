@@ -111,6 +111,15 @@ def test_beyond_the_bound_the_oldest_is_forgotten() -> None:
     assert listed.find_expired(10.0) == [nth_address(0), nth_address(1)]
 
 
+@pytest.mark.parametrize(("retained", "forgotten"), [(2, [2, 3]), (3, [0, 1])])
+def test_hosts_that_a_fallback_check_lists_may_keep_half_of_the_bound(retained, forgotten) -> None:
+    listed = blacklist(size_max=4)
+    listed.retained = {*map(nth_address, range(retained))}
+    for number in range(6):
+        add_dead(listed, nth_address(number), float(number))
+    assert listed.find_expired(10.0) == [*map(nth_address, forgotten)]
+
+
 def test_a_block_is_permanent_and_outside_the_bound() -> None:
     listed = blacklist(size_max=1)
     listed.add(Tombstone(A, MemberState.BLOCKED, PeerProtocol.LEGACY, "blocked", 0.0, ENTRY, None))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import product
 from types import SimpleNamespace
 from typing import Any
 
@@ -9,6 +10,7 @@ import pytest
 
 from gossip.common.presentation import member_text, outage
 from gossip.core import events as ev
+from gossip.core.host import DisplacedHost
 from gossip.core.membership.feed import HostChange
 from gossip.core.states import Cause
 from gossip.core.views.history import DAY_S, MAX_HISTORY_ENTRIES, History
@@ -140,7 +142,55 @@ def test_a_noisy_member_cannot_evict_the_history_of_others() -> None:
         assert (first.kind, last.detail) == ("unreachable", "deploy 499"), "nor what happened to itself"
     for port in range(2 * MAX_HISTORY_ENTRIES):
         history.handle_event(changes.departed(Address("10.0.0.2", port + 1), "timeout"), BEGAN)
-    assert len(format_entries(history)) == MAX_HISTORY_ENTRIES and not history.entries_for(A)
+    assert len(format_entries(history)) == MAX_HISTORY_ENTRIES and not history.entries_for(B)
+
+
+def run_jobs(history, count, ending, ip="10.0.0.2"):
+    jobs = [Address(ip, port + 1) for port in range(count)]
+    for job in jobs:
+        history.handle_event(changes.joined(job, started=int(BEGAN)), BEGAN)
+        history.handle_event(changes.departed(job, "timeout" if ending == "retired" else ending), BEGAN)
+        if ending == "retired":
+            history.handle_event(changes.forgotten(job, Cause.RETIRED), BEGAN)
+        elif ending == "timeout":
+            history.handle_event(ev.MemberStable(job, 60.0), BEGAN)
+        elif ending == "refused":
+            history.handle_event(changes.forgotten(DisplacedHost(job, "job"), Cause.DISPLACED), BEGAN)
+    return jobs
+
+
+@pytest.mark.parametrize("ending", ["left", "timeout", "refused", "retired"])
+def test_short_jobs_do_not_evict_the_history_of_present_hosts(ending) -> None:
+    history, _ = make_history()
+    history.handle_event(changes.departed(A, "refused"), BEGAN)
+    history.handle_event(changes.returned(A, 190.0), BEGAN)
+    for host, number in product((OWN, A), range(7)):
+        history.handle_event(ev.UserEventReceived(host, "deploy", str(number)), BEGAN)
+    before = [history.entries_for(host) for host in (OWN, A)]
+    run_jobs(history, 300, "left")
+    history, _ = make_history(restored=tuple(history))
+    run_jobs(history, 600, ending, "10.0.0.4")
+    assert [history.entries_for(host) for host in (OWN, A)] == before
+    assert len([*history]) == MAX_HISTORY_ENTRIES
+
+
+def test_the_latest_loss_keeps_its_story_and_earlier_ones_their_end() -> None:
+    history, _ = make_history()
+    jobs = run_jobs(history, 400, "left")
+    for number in range(7):
+        history.handle_event(ev.UserEventReceived(A, "deploy", str(number)), BEGAN)
+    history.handle_event(changes.departed(A, "refused"), BEGAN)
+    history.handle_event(changes.joined(B, started=int(BEGAN)), BEGAN)
+    assert len(history.entries_for(A)) == 8
+    assert {history.entries_for(job)[-1].kind for job in jobs} == {"left"}
+
+
+def test_a_large_cluster_remembers_the_loss_of_a_rack() -> None:
+    history, _ = make_history()
+    for port in range(2 * MAX_HISTORY_ENTRIES):
+        history.handle_event(changes.joined(Address("10.0.0.3", port + 1), started=int(BEGAN)), BEGAN)
+    rack = run_jobs(history, 100, "left")
+    assert {history.entries_for(host)[-1].kind for host in rack} == {"left"}
 
 
 def test_history_survives_a_restart() -> None:
