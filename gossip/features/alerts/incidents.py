@@ -14,7 +14,7 @@ This module does no I/O. Times are monotonic seconds unless stated otherwise.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
 from math import inf
 from typing import Final, NamedTuple
 
@@ -34,6 +34,7 @@ _RESOLVE_S: Final = 20.0  # the hold-down after a first failure
 _RESOLVE_MAX_S: Final = 240.0
 _RETENTION_S: Final = 600.0  # after a recovery; a later failure is a new incident
 _SUSPENSION_MAX_S: Final = 7 * 86_400.0  # how long an absent host is still owed its recovery alert
+UNLISTED_MAX: Final = 1000  # forgotten or retired hosts that are still owed one
 _RESTART_S: Final = 12.0  # systemd restarts a crashed process after `RestartSec` (5 s); then it must join
 _BOOT_S: Final = 180.0  # how long a host may need to boot, as after a power failure
 _DETECTION_SKEW_S: Final = 60.0  # how much earlier a peer may have detected and reported a death
@@ -536,6 +537,14 @@ class IncidentTracker:
             if now > keep_until:
                 del self._by_member[incident.host][incident.check]
         self._by_member = {member: checks for member, checks in self._by_member.items() if checks}
+
+    def limit_unlisted(self, is_listed: Callable[[HostId], bool]) -> None:
+        """Delete the suspended incidents of hosts that are not listed, beyond the latest `UNLISTED_MAX`."""
+        left_at = {each.host: each.left_at for each in self if each.left_at is not None}
+        if len(left_at) > UNLISTED_MAX:
+            unlisted = sorted((host for host in left_at if not is_listed(host)), key=left_at.__getitem__)
+            for host in unlisted[:-UNLISTED_MAX]:
+                del self._by_member[host]
 
 
 def _merge_into_latest(named: Collection[Incident], active: Collection[Incident], within_s: float) -> None:

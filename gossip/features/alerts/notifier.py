@@ -47,6 +47,7 @@ from gossip.features.alerts.recorder import (
 )
 from gossip.features.alerts.scheduler import (
     CLAIM_REPLAY_S,
+    DEPARTED_CLAIMS_MAX,
     HEAL_S,
     SEND_S,
     AlertScheduler,
@@ -162,6 +163,8 @@ class Notifier:
         self._update_outboxes(
             self._departure_outboxes, wanted if left_after_s else {}, predecessors, is_departure=True
         )
+        for outbox in self._all_outboxes:  # they share the node's rate limit
+            outbox.departed_claims_max = max(1, DEPARTED_CLAIMS_MAX // len(self._all_outboxes))
         self._reconcile()
 
     def _update_outboxes(
@@ -207,11 +210,12 @@ class Notifier:
         else:
             former = filter_former_members(self._node.blacklist())
             rows = [row for row in former if row.tombstone_status == "dead" and not row.unconfirmed]
+        sender = min((row.entry.address for row in rows), default=self._node.address)
         dead = []
         for row in rows:
             since = now - (row.tombstone_age_s or 0.0)
             is_silent = row.blacklisted in NO_RESPONSE_REASONS
-            delivery = Delivery(since, min(each.entry.address for each in rows))
+            delivery = Delivery(since, sender)
             deliveries: dict[AlertKind, Delivery] = {"lost": delivery, "again": delivery}
             incident = Incident(
                 member=row.entry.address,
@@ -319,6 +323,8 @@ class Notifier:
         for outbox in self._outboxes.values():
             outbox.wakeup.set()
         self._reconcile_departures()
+        for outbox in self._all_outboxes:
+            outbox.scheduler.incidents.limit_unlisted(lambda host: self._node.explain(host).row is not None)
 
     def _reconcile_departures(self) -> None:
         """Update the incidents of hosts that left, and set the timer for the next host to become overdue."""
@@ -373,6 +379,7 @@ class _Outbox:
         self.recipient: ReceiverSpec = parse_receiver(url)
         self.failure = ""  # why the latest alert was not delivered
         self.scheduler = AlertScheduler(node.address)
+        self.departed_claims_max = DEPARTED_CLAIMS_MAX
         self.wakeup = Flag()
         self.is_idle = Flag()
         self.is_idle.set()
@@ -417,7 +424,8 @@ class _Outbox:
         if (startup_s := _startup_remaining_s(members)) and self.witnesses():
             self.scheduler.pause(_now(), min(1.0, startup_s))
         view = self._cluster_view(members)
-        for claim in self.scheduler.claims_to_repeat(_now(), view.senders):
+        present = {each.host_id for each in members}
+        for claim in self.scheduler.claims_to_repeat(_now(), view.senders, present, self.departed_claims_max):
             self._broadcast_claim(claim)
         alert = self.scheduler.poll(_now(), view)
         # Some receivers, such as Discord, extend a rate limit if a request comes too early.
