@@ -29,6 +29,7 @@ from gossip.core.views.node_views import MAX_DEAD_IN_METRICS, MAX_OUT_OF_SERVICE
 from gossip.core.wire.health_tags import OTHER_CHECKS, HealthFailure
 from gossip.core.wire.legacy_table import RejectReason
 from gossip.server.api import Problem, RunningNode
+from gossip.server.problems.shortlist import shorten_problems
 from gossip.version import __version__
 
 if TYPE_CHECKING:
@@ -490,14 +491,14 @@ def _ca_gauges(issuers: Sequence[Certificate]) -> tuple[GaugeMetricFamily, Gauge
 
 
 def _problem_gauge(problems: Sequence[Problem]) -> GaugeMetricFamily:
-    """Return a gauge with a series for each of the first `problems`."""
+    """Return a gauge with a series for each of `problems`, up to a limit."""
     gauge = GaugeMetricFamily(
         "gossipd_problem",
-        f"1 for each problem that `status` lists (the {_PROBLEMS_MAX} most severe only).",
+        f"1 for each problem that `status` lists (at most {_PROBLEMS_MAX}; old outages are left out first).",
         labels=["kind", "severity", "subject"],
     )
     for labels in dict.fromkeys(
-        (each.kind, each.severity, each.subject) for each in problems[:_PROBLEMS_MAX]
+        (each.kind, each.severity, each.subject) for each in shorten_problems(problems, _PROBLEMS_MAX)
     ):
         gauge.add_metric(labels, 1)
     return gauge

@@ -29,9 +29,10 @@ from gossip.core.views.selection import Query, Tier, find_tier
 from gossip.server.api import Problem, ProblemSeverity, RunningNode
 from gossip.server.problems.cluster_state import ClusterState, read_alerting_state
 from gossip.server.problems.listing import LOSS_KINDS, find_host_problems, list_problems
+from gossip.server.problems.shortlist import shorten_problems
 
 if TYPE_CHECKING:
-    from gossip.common.presentation.service_report import ServiceReport
+    from gossip.common.presentation.service_report import InstanceReport, ServiceReport
 
 _POLL_S = 1.0
 _HEARTBEAT_S = 5.0
@@ -220,11 +221,25 @@ def _list_hosts(now: ClusterState) -> list[MemberView]:
 
 def build_service_rows(now: ClusterState) -> list[ServiceRow]:
     """Return a row for each of the node's named services."""
+    ages = {view.address: view.tombstone_age_s or 0.0 for view in now.tombstones if not view.displaced}
     rows = []
     for report in now.services:
-        first = sorted(report.instances, key=lambda each: each.health == "healthy")[:_INSTANCES_MAX]
+        first = _choose_instances(report.instances, ages)
         rows.append(ServiceRow(replace(report, instances=first), len(report.instances) - len(first)))
     return rows
+
+
+def _choose_instances(instances: Sequence[InstanceReport], ages: Mapping[str, float]) -> list[InstanceReport]:
+    """Return the instances to show, the unhealthy ones first. `ages` has the former members, by address.
+
+    The latest losses get half of the places, and any that the other instances leave free.
+    """
+    lost = [each for each in instances if each.member in ages and not each.is_fallback]
+    lost.sort(key=lambda each: ages[each.member])
+    room = max(_INSTANCES_MAX // 2, _INSTANCES_MAX - (len(instances) - len(lost)))
+    omitted = {*lost[room:]}
+    kept = (each for each in instances if each not in omitted)
+    return sorted(kept, key=lambda each: each.health == "healthy")[:_INSTANCES_MAX]
 
 
 def summarize_cluster(
@@ -253,7 +268,7 @@ def summarize_cluster(
         summary = replace(summary, detail=detail_sentences, is_unhealthy=True, remedy=first.remedy)
     items = [
         ProblemItem(each.severity, member_text.end_sentence(each.message), each.remedy)
-        for each in listed[:_LISTED_MAX]
+        for each in shorten_problems(listed, _LISTED_MAX)
     ]
     return replace(summary, problems=items, more_problems=len(listed) - len(items))
 

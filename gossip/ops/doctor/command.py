@@ -62,7 +62,7 @@ from gossip.ops.doctor.fallback_checks import (
     report_fallback_failures,
     request_fallback_failures,
 )
-from gossip.ops.doctor.findings import Finding, report_problem
+from gossip.ops.doctor.findings import Finding, omit_older_losses, report_problem
 from gossip.ops.doctor.neighbour_table import check_neighbour_tables
 from gossip.ops.doctor.settings_files import (
     describe_checked_files,
@@ -212,7 +212,8 @@ def main(argv: Sequence[str], load_planned: PlannedLoader) -> int:
         listed = [finding.to_json() for finding in findings]
         print_lines([json.dumps({"node": own, "runs": running is not None, "findings": listed})])
     else:
-        print_lines(_format_report(own, running, findings))
+        shown = omit_older_losses(findings, (running and running.problems) or ())
+        print_lines(_format_report(own, running, shown))
     return int(any(finding.severity == "fail" for finding in findings))
 
 

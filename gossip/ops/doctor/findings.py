@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final, Literal, NamedTuple
 
 from gossip.server.api import Problem
 from gossip.server.problems.listing import TOPICS
 from gossip.server.problems.own_problems import OTHER_HOSTS
+from gossip.server.problems.shortlist import describe_omitted, split_older_losses
 
 Severity = Literal["ok", "note", "fail"]
 _FIX_EVEN_AS_WARNING: Final = ("check_failing", "certificate_expiring", "adversary")
@@ -43,3 +45,13 @@ def report_problem(problem: Problem) -> Finding:
     is_published = problem.kind == "open_to_all" and problem.detail  # an intruder would get traffic
     needs_fixing = is_error_here or is_foreign_seed or is_published or problem.kind in _FIX_EVEN_AS_WARNING
     return Finding("fail" if needs_fixing else "note", topic, problem.message, problem.remedy)
+
+
+def omit_older_losses(findings: Sequence[Finding], problems: Sequence[Problem]) -> list[Finding]:
+    """Return the findings for the text report, in which one note replaces the older of the node's outages."""
+    _, older = split_older_losses(problems)
+    omitted = {*map(report_problem, older)}
+    shown = [each for each in findings if each not in omitted]
+    if older:
+        shown.append(Finding("note", OTHER_HOSTS, describe_omitted(older, "doctor")))
+    return shown

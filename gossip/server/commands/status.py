@@ -24,6 +24,7 @@ from gossip.server.commands.as_text import StyledLine
 from gossip.server.commands.overview import local_name
 from gossip.server.problems.cluster_state import ClusterState, read_cluster_state
 from gossip.server.problems.listing import find_host_problems, list_problems
+from gossip.server.problems.shortlist import describe_omitted, split_older_losses
 from gossip.version import __version__
 
 
@@ -58,7 +59,11 @@ def format_status(node: NodeApi, state: ClusterState) -> list[str]:
     rows.append(("problems", str(len(problems) or "none")))
     first, *others = align_columns(rows)
     heading = StyledLine(first, "" if status.strategy is None else as_text.BAD)
-    return [heading, *others, *(_format_problem(each, state.wall) for each in problems)]
+    shown, omitted = split_older_losses(problems)
+    lines = [heading, *others, *(_format_problem(each, state.wall) for each in shown)]
+    if omitted:
+        lines.append(f"  {describe_omitted(omitted, 'status')}")
+    return lines
 
 
 def _format_counts(views: Sequence[MemberView]) -> str:
@@ -142,6 +147,6 @@ def status_fields(node: NodeApi, state: ClusterState | None) -> as_json.JsonObje
                 "machines": [view.address for view in each.hosts],
                 "sentence": format_outage(each),
             }
-            for each in outages
+            for each in in_slices(outages)
         ],
     }

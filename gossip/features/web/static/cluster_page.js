@@ -128,7 +128,7 @@ function showProblems({ remedy = "", problems = [], more_problems: more = 0 }) {
   byId("remedy").replaceChildren(...renderRemedy(remedy));
   const items = problems.map((each) => makeElement("li", { "data-mark": each.severity === "warning" ? "other" : "error" },
     typeset(each.message), " ", makeElement("span", { class: "remedy" }, ...renderRemedy(each.remedy))));
-  if (more) items.push(makeElement("li", { class: "soft" }, `and ${count(more, "more problem")}; the status command lists all`));
+  if (more) items.push(makeElement("li", { class: "soft" }, `and ${count(more, "more problem")}; status --json lists all`));
   byId("problems").replaceChildren(...items);
 }
 

@@ -5,6 +5,7 @@ import { selectHosts } from "./selector.js";
 const FIELDS = ["name", "health", "address", "state", "note"]; // all other columns are tags
 const TAGS = 4; // at most this many tags get a column
 const ROWS = 500; // more rows are not useful, and a browser needs seconds to lay out 10,000
+const LOSSES = ["dead", "cut off", "silent", "shut out", "absent"]; // the health of hosts that are gone
 const compareNatural = new Intl.Collator("en", { numeric: true }).compare; // sorts web-2 before web-10
 
 export const view = { sort: "", isReversed: false, group: "", terms: [], open: "" };
@@ -96,8 +97,21 @@ function groupHeader(value, members) {
   return makeElement("tr", { class: "group", role: "row" }, makeElement("th", { role: "rowheader" }, `${view.group} ${value || "–"} `, state));
 }
 
-/** Return the hosts of a group that get a row: the first `most`, the unhealthy ones, and the expanded one. */
-const visibleMembers = (members, most) => members.filter((each, index) => index < most || (each.is_ill && index < ROWS) || each.address === view.open);
+/** Order lost hosts by their claim to a row: the latest first, but an overdue one after all that died. */
+const compareLosses = (a, b) => (a.health === "absent") - (b.health === "absent") || (b.since ?? 0) - (a.since ?? 0);
+
+/**
+ * Return the hosts of a group that get a row: the first `most`, the unhealthy ones, and the expanded one. Lost hosts
+ * come first in `members`, and a day of autoscaling leaves more than fit. So they use up at most half of the rows.
+ */
+function visibleMembers(members, most) {
+  const isLost = (host) => LOSSES.includes(host.health) && !host.is_in_service;
+  const present = members.filter((each) => !isLost(each));
+  const lost = members.filter(isLost).sort(compareLosses).slice(0, Math.max(ROWS / 2, ROWS - present.length));
+  const room = most - Math.min(lost.length, Math.floor(most / 2));
+  const shown = new Set([...lost, ...present.filter((each, index) => index < room || (each.is_ill && index < ROWS))]);
+  return members.filter((each) => shown.has(each) || each.address === view.open);
+}
 
 function overflowRow(left) {
   return left ? [makeElement("tr", { class: "more", role: "row" }, makeElement("td", { role: "cell", class: "soft" }, `and ${formatNumber(left)} more; use the filter to find them`))] : [];

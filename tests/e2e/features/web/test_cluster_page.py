@@ -57,6 +57,7 @@ _DETAILS = {
 _BAR_SIZES = """() => [...document.querySelectorAll(".strip span")].map(
     (bar) => bar.getBoundingClientRect().toJSON()
 )"""
+_MOSTLY_LOST = range(690)
 _INSTANCE = {"name": "<web-1>", "member": "10.0.0.2:5001", "address": "10.0.0.2:80", "is_listed": False}
 _SERVICE = {
     "more": 1,
@@ -121,6 +122,9 @@ def page(browser: Browser, request: pytest.FixtureRequest) -> Iterator[Page]:
             row.update(name=name, note=note, tags={})
             if note:
                 row.update(health_text="unhealthy", health_words=["unhealthy", "failing"])
+    elif getattr(request, "param", None) is _MOSTLY_LOST:
+        for number, row in enumerate(machines[10:], 10):
+            row.update(health="dead", health_text="dead", rank=0, is_ill=True, since=number)
     elif len(machines) == 2:
         machines[-1]["tags"] = {"role": "db"}
     elif len(machines) == 4:
@@ -166,6 +170,15 @@ def test_the_dead_host_of_a_thousand_is_listed_first_and_nothing_is_clipped(page
         if width == 1000:
             page.click("#all")
         assert page.evaluate(_OVER) == 0, width
+
+
+@pytest.mark.parametrize("page", [_MOSTLY_LOST], indirect=True)
+@pytest.mark.parametrize("group", ["", "zone"])
+def test_lost_hosts_leave_rows_for_the_present_ones(page: Page, group: str) -> None:
+    page.select_option("#group", value=group, force=True)
+    names = {*page.locator("tbody tr[id] a").all_text_contents()}
+    assert {f"web-{number}" for number in (*range(10), *range(200, 690))} <= names
+    assert group or len(names) == 500
 
 
 @pytest.mark.parametrize("page", [[_DEAD]], indirect=True)

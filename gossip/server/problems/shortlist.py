@@ -1,0 +1,56 @@
+"""Shorten a node's list of problems, so that departed hosts do not crowd out the node and its members.
+
+A day of autoscaling can leave a thousand outages of hosts that are gone. Only these *losses* give way.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Final
+
+from gossip.core.text import format_count
+from gossip.server.api import Problem
+from gossip.server.problems.remedies import quote_command
+
+_LOSS_KINDS: Final = ("member_dead", "member_absent", "member_banned")
+_LOSSES_IN_TEXT: Final = 20
+
+
+def shorten_problems(problems: Sequence[Problem], limit: int) -> list[Problem]:
+    """Return up to `limit` of the result of `list_problems`, in its order.
+
+    The latest losses get a quarter of the places, and any that the other problems leave free.
+    """
+    losses = _rank_losses(problems)
+    room = max(limit // 4, limit - (len(problems) - len(losses)))
+    others = sorted({*range(len(problems))} - {*losses})
+    chosen = [*losses[:room], *others][:limit]
+    return [problems[index] for index in sorted(chosen)]
+
+
+def split_older_losses(problems: Sequence[Problem]) -> tuple[list[Problem], list[Problem]]:
+    """Split the result of `list_problems` into what `status` and `doctor` print, and the older losses."""
+    older = {*_rank_losses(problems)[_LOSSES_IN_TEXT:]}
+    shown = [each for index, each in enumerate(problems) if index not in older]
+    return shown, [problems[index] for index in sorted(older)]
+
+
+def describe_omitted(losses: Sequence[Problem], command: str) -> str:
+    """Say how many `losses` the text of `command` leaves out, and how to see them."""
+    count = format_count(len(losses), "earlier outage is", "earlier outages are")
+    return f"{count} not shown; {quote_command(f'{command} --json')} lists all"
+
+
+def _rank_losses(problems: Sequence[Problem]) -> list[int]:
+    """Return the indexes of the losses, the latest first.
+
+    The list has each kind newest first. The kinds alternate, so that a scale-in does not hide a death.
+    """
+    counts = Counter[str]()
+    ranks = {}
+    for index, each in enumerate(problems):
+        if each.kind in _LOSS_KINDS and each.severity == "error":
+            counts[each.kind] += 1
+            ranks[index] = counts[each.kind]
+    return sorted(ranks, key=ranks.__getitem__)
