@@ -17,7 +17,19 @@ from time import monotonic
 from gossip.common.util import terminal
 from gossip.lab.load.target import TargetError
 from tools import doc_tables
-from tools.bench import calibration, discovery, events, fleet, idle, large_table, library, listener, relp, tls
+from tools.bench import (
+    calibration,
+    discovery,
+    events,
+    fleet,
+    idle,
+    large_table,
+    library,
+    listener,
+    past,
+    relp,
+    tls,
+)
 from tools.bench.rows import BenchRow, format_manual_table, format_misses, format_table
 from tools.bench.servers import BenchError, compile_program
 
@@ -53,6 +65,7 @@ def _measure_all() -> list[BenchRow]:
             "service discovery": discovery.measure,
             "a large member table": large_table.measure,
             "listing many members": fleet.measure_stalls,
+            "a node with a past": lambda: past.measure(directory),
             "serving clients": lambda: listener.measure(minimal, directory),
             "TLS": lambda: tls.measure(directory),
             "stalled clients": listener.measure_stalled_clients,
