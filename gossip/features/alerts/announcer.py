@@ -19,7 +19,6 @@ import gevent
 from gevent.event import Event as Flag
 from msgspec.structs import replace
 
-from gossip.core.snapshot import CheckState
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.problem_names import UNCONFIRMED, parse_problem_name
 from gossip.features.alerts.own_troubles import TroubledNode, TroubleFinder
@@ -32,8 +31,6 @@ _REDISCOVERY_S: Final = 45.0  # discovery waits for up to 30 s, and a silent col
 class AnnouncingNode(TroubledNode, Protocol):
     """What the announcer needs of the daemon."""
 
-    @property
-    def check_state(self) -> CheckState: ...
     def announce_problems(self, problems: tuple[FailingCheck, ...]) -> None: ...
 
 

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import product
 from math import inf
 from time import time
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from gossip.common.presentation.outage_text import abbreviate_names
+from gossip.core.snapshot import CheckState
+from gossip.core.views.models import MemberView
 from gossip.core.views.selection import Service
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
@@ -44,6 +47,8 @@ class TroubledNode(RunningNode, Protocol):
     def tls(self) -> TlsPolicy | None: ...
     @property
     def has_never_saved(self) -> bool: ...
+    @property
+    def check_state(self) -> CheckState: ...
 
 
 class Trouble(NamedTuple):
@@ -77,6 +82,7 @@ class TroubleFinder:
         self._services_revision: object = None
         self._of_services: list[Trouble] = []
         self._awaited: set[tuple[str, Address]] = set()  # a problem's name, and a host that has left
+        self._started_at = time()
 
     def record_announced(self, trouble: Trouble) -> None:
         """Note that a trouble has lasted for its delay."""
@@ -90,7 +96,13 @@ class TroubleFinder:
         shut down for good, together with its application, and must not keep the problem open. So if several
         hosts left at that time, none is awaited until the check has listed it for its delay again.
         """
-        service = self._name_fallback_problems().get(problem.name)
+        if not problem.name.startswith(name_problem("service_fallback")):
+            return
+        checked = self._name_fallback_problems()
+        for name, view in product(checked, self._node.absent()):
+            if problem.name == _name_further_host(checked[name], view):
+                self._awaited.add((name, view.entry.address))
+        service = checked.get(problem.name)
         if service is None:
             return
         directory = self._node.directory
@@ -117,6 +129,7 @@ class TroubleFinder:
         return [
             *self._find_in_services(),
             *self._find_awaited_hosts(),
+            *self._find_further_hosts(),
             *self._find_in_own_problems(),
             *self._find_expiry(),
         ]
@@ -162,7 +175,29 @@ class TroubleFinder:
             for name, host in self._awaited
             if name in checked and (row := self._node.explain(host).row) and row.expected_back
         }
-        return (Trouble(name, "", inf, _UNREPAIRED) for name, _ in self._awaited)
+        for name, host in self._awaited:
+            yield Trouble(name, "", inf, _UNREPAIRED)
+            if row := self._node.explain(host).row:
+                yield Trouble(_name_further_host(checked[name], row), "", inf, _UNREPAIRED)
+
+    def _find_further_hosts(self) -> Iterator[Trouble]:
+        """Give a host a problem of its own if only failed hosts keep `service_fallback` open.
+
+        Suppose that web-1 ran without gossipd and then failed. When gossipd stops on web-2, the problem is
+        still announced, and senders compare only names. A host that left well before this node's start may
+        have been part of the first alert, and a restart must not report it again.
+        """
+        checked = self._name_fallback_problems()
+        listed = [(each, each.host) for each in self._of_services if each.host is not None]
+        covered = {each.name for each, host in listed if (each.name, host) in self._awaited}
+        uncovered = {name for name, _ in self._awaited} - covered
+        announced = {each.name for each in self._node.check_state.problems}
+        for trouble, host in listed:
+            if trouble.name in checked and (row := self._node.explain(host).row):
+                name = _name_further_host(checked[trouble.name], row)
+                due_at = time() - (row.tombstone_age_s or 0.0) + _LISTING_S + trouble.after_s
+                if name in announced or (trouble.name in uncovered and due_at > self._started_at):
+                    yield Trouble(name, trouble.why, trouble.after_s)
 
     def _name_fallback_problems(self) -> dict[str, str]:
         """Return the services that have a fallback check, by the name of their problem `service_fallback`."""
@@ -222,6 +257,10 @@ class TroubleFinder:
         if any(view.drained is None for view in current):
             return False
         return {view.host_id for view in former}.isdisjoint(view.host_id for view in self._node.absent())
+
+
+def _name_further_host(service: str, host: MemberView) -> str:
+    return name_problem("service_fallback", f"{service} on {host.name or host.address}")
 
 
 def _is_bridging_startup(report: ServiceReport) -> bool:

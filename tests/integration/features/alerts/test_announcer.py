@@ -240,6 +240,54 @@ def test_the_failure_of_a_host_without_a_node_is_no_recovery(site, checked, rest
     assert site.after(1) == []
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_further_host_is_news_once_the_first_has_failed(site, checked, restarts, fails):
+    first = checked.stop_node("a")
+    assert site.after(60) == [FALLBACK]
+    checked.set_application("a", works=False)
+    rebooting = checked.stop_node("rebooting")
+    assert site.after(59) == [FALLBACK]
+    checked.set_application("rebooting", works=False)
+    assert site.after(10) == [FALLBACK]
+    site.lb.daemon.retire(rebooting.address)
+    checked.stop_node("b")
+    both = [FALLBACK, f"{FALLBACK} on b"]
+    assert (site.after(59), sorted(site.after(1))) == ([FALLBACK], both)
+    checked.set_application("b", works=not fails)
+    if restarts:
+        checked.restart_balancer()
+        checked.set_application("b", works=not fails)
+    assert sorted(site.after(100)) == both
+    if not fails:
+        assert UNCONFIRMED not in {each.why for each in site.lb.daemon.check_state.problems}
+    site.lb.daemon.retire(first.address)
+    assert sorted(site.after(1)) == both
+    site.start_web("b")
+    assert site.after(1) == []
+
+
+def test_a_host_that_an_alert_has_covered_is_no_news_after_a_restart(site, checked, monkeypatch):
+    checked.stop_node("a")
+    assert site.after(60) == [FALLBACK]
+    checked.stop_node("b")
+    assert site.after(100) == [FALLBACK]
+    checked.set_application("a", works=False)
+    assert site.after(100) == [FALLBACK]
+    absent = Daemon.absent
+
+    def age(daemon):
+        ages = {"a": 300.0, "b": 200.0}
+        return [replace(view, tombstone_age_s=ages[view.name]) for view in absent(daemon)]
+
+    with monkeypatch.context() as later:
+        later.setattr(Daemon, "absent", age)
+        later.setattr(own_troubles, "time", lambda: time.time() + 290)
+        checked.restart_balancer()
+    checked.set_application("b", works=True)
+    assert site.after(100) == [FALLBACK]
+
+
 def test_a_host_that_shuts_down_or_was_drained_keeps_no_problem_open(site, checked):
     web = checked.stop_node("web")
     assert site.after(60) == [FALLBACK]
