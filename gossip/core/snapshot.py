@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from math import inf
 from typing import Any
 
-from msgspec import Struct, field
+from msgspec import Raw, Struct, field
 from msgspec.structs import replace
 
 from gossip.core import legacy
@@ -31,6 +31,8 @@ from gossip.core.wire.binding import Binding
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.record import Record, parse_record
+
+NO_ALERT_STATE = Raw(b"{}")
 
 
 class PersistedTombstone(Struct):
@@ -97,7 +99,8 @@ class Snapshot(Struct, frozen=True):
     tombstones: tuple[PersistedTombstone, ...] = field(name="blacklist")
     messages: tuple[bytes, ...] = ()  # user messages already seen, for replay protection
     history: tuple[HistoryEntry, ...] = ()
-    alert_state: Mapping[str, Any] = field(default_factory=dict, name="reported")  # the notifier's state
+    # The notifier's state. It stays JSON, because as dictionaries it would take five times the memory.
+    alert_state: Raw = field(default=NO_ALERT_STATE, name="reported")
     origin: Origin | None = None  # None up to version 0.8.0; read it with `origin_of`
     displaced: tuple[PersistedTombstone, ...] = ()  # apart from `tombstones`, which has one item per address
     forgotten: tuple[HostIdentity, ...] | None = None  # None up to version 0.9.0

@@ -91,9 +91,11 @@ def run_node(
         return 1
 
     def build(log: EventLog) -> Sequence[Daemon]:
+        nonlocal claim
         node_log = log.bind(settings.node.advertise or settings.node.listen)
         daemon = Daemon(settings, node_log, reread=reread, claim=claim)
         address_watch.start(daemon, claim.snapshot)
+        claim = claim._replace(snapshot=None)  # or it would stay in memory for as long as the node runs
         return [daemon]
 
     status = run_daemons(

@@ -10,13 +10,13 @@ from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 from time import time
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from msgspec import to_builtins
+from msgspec import Raw, json
 
 from gossip.core.membership.local_node import Identity
 from gossip.core.peers import Tenure
-from gossip.core.snapshot import PersistedTombstone, Snapshot
+from gossip.core.snapshot import NO_ALERT_STATE, PersistedTombstone, Snapshot
 from gossip.core.views.history import DAY_S, MAX_HISTORY_ENTRIES
 from gossip.core.views.models import HistoryEntry
 from gossip.core.wire.address import Address
@@ -74,7 +74,7 @@ def write_snapshot(directory: Path, own: Address, past: Past, receiver: str | No
         members=(),
         tombstones=tuple(_make_tombstone(each, now) for each in recent),
         history=tuple(map(_make_history_entry, recent[-MAX_HISTORY_ENTRIES:])),
-        alert_state={} if receiver is None else _make_alert_state(departures, own, receiver, now),
+        alert_state=NO_ALERT_STATE if receiver is None else _make_alert_state(departures, own, receiver, now),
         forgotten=(),
     )
     with closing(SnapshotStore(str(directory), own)) as store:
@@ -120,7 +120,7 @@ def _make_history_entry(host: _Departure) -> HistoryEntry:
     return HistoryEntry(host.at, "dead", host.address, host.name, "refused")
 
 
-def _make_alert_state(hosts: Sequence[_Departure], own: Address, receiver: str, now: float) -> dict[str, Any]:
+def _make_alert_state(hosts: Sequence[_Departure], own: Address, receiver: str, now: float) -> Raw:
     """Return the notifier's saved state, in which deaths and graceful departures have separate outboxes."""
     deaths = fingerprint_receivers((receiver,))
     departures = derive_departure_fingerprint(deaths)
@@ -141,4 +141,4 @@ def _make_alert_state(hosts: Sequence[_Departure], own: Address, receiver: str, 
             name=host.name,
         )
         incidents[departures if host.has_left else deaths].append(incident)
-    return {"at": now, "incidents": to_builtins(incidents)}
+    return Raw(json.encode({"at": now, "incidents": incidents}))

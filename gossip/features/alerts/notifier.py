@@ -14,13 +14,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain, repeat
 from math import inf
-from typing import Any, Protocol
+from typing import Protocol
 
 import gevent
 from gevent import Greenlet
 from gevent.event import Event as Flag
 from gevent.util import wrap_errors
-from msgspec import Struct, ValidationError, convert, to_builtins
+from msgspec import Raw, Struct, ValidationError, json
 
 from gossip.common.config.receivers import ReceiverSpec, parse_receiver
 from gossip.common.presentation.outage import NO_RESPONSE_REASONS, filter_overdue
@@ -117,7 +117,7 @@ class Notifier:
     `saved` is the result of `snapshot` before a restart; it is ignored if its format is unknown.
     """
 
-    def __init__(self, node: AlertingNode, saved: Any = None) -> None:
+    def __init__(self, node: AlertingNode, saved: Raw | None = None) -> None:
         self._node = node
         members = node.members()
         self._started = _now()
@@ -136,7 +136,7 @@ class Notifier:
         self._left_after_s = 0.0
         self._departure_timer: Greenlet | None = None
         try:
-            self._saved = convert(saved or {}, _SavedState)
+            self._saved = json.decode(saved or b"{}", type=_SavedState)
         except ValidationError:  # written by a later version
             self._saved = _SavedState()
         self._startup_timer = gevent.spawn_later(_startup_remaining_s(members), self._finish_startup)
@@ -232,8 +232,8 @@ class Notifier:
             dead.append(incident)
         return dead
 
-    def snapshot(self) -> Mapping[str, Any]:
-        """Return the state to pass as `saved` after a restart, as JSON-compatible values."""
+    def snapshot(self) -> Raw:
+        """Return the state to pass as `saved` after a restart, as JSON."""
         now = _now()
         state = _SavedState()
         for outbox in self._all_outboxes:
@@ -241,7 +241,8 @@ class Notifier:
             state.put_incidents(outbox.fingerprint, incidents)
             state.put_charges(outbox.fingerprint, charges)
         informed_until = self._saved.at if now.wall < self._startup_ends else 0.0
-        return {**to_builtins(state), "at": informed_until or now.wall}
+        state.at = informed_until or now.wall
+        return Raw(json.encode(state))
 
     def failing_receivers(self) -> Mapping[str, str]:
         """Return why the latest alert was not delivered, by redacted name. Receivers may share that name."""

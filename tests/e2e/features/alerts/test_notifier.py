@@ -269,6 +269,10 @@ def make_notifier() -> tuple[NotifyingNode, Notifier, RecordingOutbox]:
     return node, notifier, RecordingOutbox(notifier)
 
 
+def read_state(notifier):
+    return json.loads(bytes(notifier.snapshot()))
+
+
 def failing_after(*events: ev.Event) -> list[list[str]]:
     """Return the checks with an active incident after each of `events`."""
     notifier = Notifier(NotifyingNode())
@@ -276,7 +280,7 @@ def failing_after(*events: ev.Event) -> list[list[str]]:
     found = []
     for event in events:
         notifier.handle_event(event)
-        (incidents,) = notifier.snapshot()["incidents"].values()
+        (incidents,) = read_state(notifier)["incidents"].values()
         found.append([each["service"] for each in incidents if each["back"] is each["left"] is None])
     notifier.close()
     return found
@@ -357,15 +361,15 @@ def test_incidents_survive_a_short_restart_but_not_a_long_absence(away_s: float,
     before = Notifier(node)
     before.configure(["exec:true"])
     before.handle_event(ev.MemberUnhealthy(WEB, "web fails", 1, failing={"web": ""}))
-    saved = json.loads(json.dumps(before.snapshot()))
+    saved = read_state(before)
     before.close()
     node.started[OTHER] = time.time() - 1000
     node.failing = (FailingCheck("web", 1),)
-    after = Notifier(node, saved | {"at": saved["at"] - away_s})
+    after = Notifier(node, json.dumps(saved | {"at": saved["at"] - away_s}))
     after.configure(["exec:true"])
     after.handle_event(ev.MemberHealthy(WEB, 1.0))
     after._finish_startup()
-    (incidents,) = after.snapshot()["incidents"].values()
+    (incidents,) = read_state(after)["incidents"].values()
     assert [each["service"] for each in incidents] == services
     after.close()
 
@@ -375,9 +379,9 @@ def test_the_saved_state_of_version_0_3_0_is_restored() -> None:
     death = {"member": ["10.0.0.2", 5001], "service": "", "is_silent": True, "times": 1, "back": None}
     death |= dict.fromkeys(("began", "since", "noticed"), time.time()) | {"sent": {"lost": claims}}
     (fingerprint,) = fingerprint_receivers(("exec:true",)).split(",")
-    notifier = Notifier(NotifyingNode(), {"at": time.time(), "incidents": {fingerprint: [death]}})
+    notifier = Notifier(NotifyingNode(), json.dumps({"at": time.time(), "incidents": {fingerprint: [death]}}))
     notifier.configure(["exec:true"])
-    ((saved,),) = notifier.snapshot()["incidents"].values()
+    ((saved,),) = read_state(notifier)["incidents"].values()
     assert ([*saved["member"]], saved["sent"]["lost"][2]) == (["10.0.0.2", 5001], 1798073179668)
     notifier.close()
 
