@@ -288,6 +288,7 @@ def find_misplaced_options(items: Sequence[str]) -> Iterator[str]:
 def _find_swallowed_option(text: str, sink: Sink) -> re.Match[str] | None:
     """Find an option that follows another after `#` or `?`, as in `#header=KEY:0123#type=text/plain`."""
     options = text.partition(sink.scheme.options_mark)[2].lstrip("?#")
+    options = re.sub("://[^&#]*", "", options)  # a URL in a header has a query of its own
     return re.search(f"[?#]({'|'.join(sink.scheme.options)})=", options)
 
 

@@ -271,3 +271,7 @@ def test_an_option_that_became_part_of_a_key_gets_a_warning(url):
     wrong, right = re.search(r"(\S+) is part of .* write (\S+) instead", warning).groups()
     assert SECRET not in warning and warn(url.replace(wrong, right)) == []
     assert parse_sink(url.replace(wrong, right)).option("header") == f"Key:{SECRET}"
+
+
+def test_the_query_of_a_url_in_a_header_is_no_option():
+    assert warn("https://h/#header=Referer:https://a.example/?type=1") == []
