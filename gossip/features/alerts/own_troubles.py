@@ -9,6 +9,7 @@ from time import time
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from gossip.common.presentation.outage_text import abbreviate_names
+from gossip.core.host import HostId
 from gossip.core.snapshot import CheckState
 from gossip.core.views.models import MemberView
 from gossip.core.views.selection import Service
@@ -105,9 +106,7 @@ class TroubleFinder:
         service = checked.get(problem.name)
         if service is None:
             return
-        directory = self._node.directory
-        topics = ((Index.SERVICE, service), (Index.FORMER, service))
-        hosts = {view.host_id for topic in topics for view in directory.list_hosts(topic)}
+        hosts = self._list_service_hosts(service)
         causes = []
         for view in self._node.absent():
             left_at = time() - (view.tombstone_age_s or 0.0)
@@ -115,6 +114,12 @@ class TroubleFinder:
                 causes.append(view.entry.address)
         if len(causes) == 1:
             self._awaited.add((problem.name, causes[0]))
+
+    def _list_service_hosts(self, service: str) -> set[HostId]:
+        """Return the current and former members that a service selects."""
+        directory = self._node.directory
+        topics = ((Index.SERVICE, service), (Index.FORMER, service))
+        return {view.host_id for topic in topics for view in directory.list_hosts(topic)}
 
     def may_find_troubles(self, problems: Sequence[Problem]) -> bool:
         """Return whether the node's own `problems`, or a change of a host, call for a search."""
@@ -170,10 +175,12 @@ class TroubleFinder:
         Once that host's application fails too, the check lists nothing, but that is no recovery.
         """
         checked = self._name_fallback_problems()
+        names = {name for name, _ in self._awaited} & checked.keys()
+        selected = {name: self._list_service_hosts(checked[name]) for name in names}
         self._awaited = {
             (name, host)
             for name, host in self._awaited
-            if name in checked and (row := self._node.explain(host).row) and row.expected_back
+            if host in selected.get(name, ()) and (row := self._node.explain(host).row) and row.expected_back
         }
         for name, host in self._awaited:
             yield Trouble(name, "", inf, _UNREPAIRED)

@@ -267,6 +267,17 @@ def test_a_further_host_is_news_once_the_first_has_failed(site, checked, restart
     assert site.after(1) == []
 
 
+def test_a_host_that_the_service_no_longer_selects_keeps_no_problem_open(site, checked):
+    checked.stop_node("blue")
+    assert site.after(60) == [FALLBACK]
+    green = site.start_web("green")
+    green.daemon.set_tags({"colour": "green"})
+    configure(site.lb, 'services.shop.tags={colour="green"}')
+    site.wait_for("blue", None)
+    site.wait_for("green", "healthy")
+    assert site.after(1) == []
+
+
 def test_a_host_that_an_alert_has_covered_is_no_news_after_a_restart(site, checked, monkeypatch):
     checked.stop_node("a")
     assert site.after(60) == [FALLBACK]
