@@ -12,7 +12,7 @@ import socket
 import subprocess
 import tempfile
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
@@ -44,10 +44,14 @@ from tools.launcher import BASELINE_VERSION, launch, node_command, unpack_baseli
 
 _PER_DAY = 2000
 _ROUNDS = 3
-_CROWDED = 5  # times as many tombstones, which makes the default of `gossip.max_members`
+_CROWDING = 5  # times as many tombstones, which makes the default of `gossip.max_members`
 _PAUSE_MAX_S = 0.1  # absolute, as are the timeouts of DNS clients and peers
-_GROWTH_MAX = 6.0  # linear work would give `_CROWDED`; the margin is for sorting and noise
+_GROWTH_MAX = 6.0  # linear work would give `_CROWDING`; the margin is for sorting and noise
 _ALERT_STATE_MAX_MIB = 10.0  # a sixth of a production node
+# A node without a past should cost no more than before, so the margins are only for noise.
+_CPU_RATIO_MAX = 1.15
+_RSS_RATIO_MAX = 1.05
+_USES_PER_ROUND = 10
 _PEERS = 2  # a node without peers reports all its losses as one partition
 _TIMEOUT_S = 120.0
 _POLL_S = 0.1
@@ -55,15 +59,15 @@ _SETTLE_S = 1.2  # a node updates its alerts a second after a change
 _QUERY_GAP_S = 0.001
 _DNS_QUERY = b"\0\1\0\0\0\1\0\0\0\0\0\0\4lb-1\4node\6gossip\0\0\1\0\1"  # the A record of lb-1.node.gossip
 _RELEASE = f"in release {BASELINE_VERSION}"
-_CHANGE = "saves its snapshot and updates its alerts"
-_Pauses = dict[str, list[float]]  # for each activity, the longest pause of each round
+_LIMIT = "as the limit"
+_CHANGE = "the save and the update of the alerts after a change"
 
 
-class _AgedNode:
+class _PreparedNode:
     """A node with a prepared past. Without `has_alerts`, it has no alerts about departures, old or new."""
 
     def __init__(
-        self, program: Path, parent: Path, past: Past, receiver: str, *, has_alerts: bool = True
+        self, program: Path, past: Past, *, parent: Path, receiver: str, has_alerts: bool = True
     ) -> None:
         port, self._http_port, self._dns_port = free_ports(3)
         self._address = Address(HOST, port)
@@ -85,6 +89,7 @@ class _AgedNode:
             f"notify.left_after_s={LEFT_AFTER_S if has_alerts else 0}",
         )
         self.pid = 0
+        self.pauses: dict[str, list[float]] = defaultdict(list)  # by activity, one for each round
 
     @contextmanager
     def run(self, peers: int) -> Iterator[None]:
@@ -128,8 +133,8 @@ class _AgedNode:
         readers |= {f"`{line}`": partial(self._run_command, line) for line in ("status", "status --json")}
         return readers | {path.partition("?")[0]: partial(self._fetch_page, path) for path in paths}
 
-    def measure_pause_s(self, action: Callable[[], None]) -> float:
-        """Send DNS queries while `action` runs, and return the most CPU seconds that one had to wait."""
+    def record_pause(self, activity: str, action: Callable[[], None]) -> None:
+        """Send DNS queries while `action` runs, and record the most CPU time between two answers."""
         longest_s = 0.0
         with socket.socket(type=socket.SOCK_DGRAM) as sock, ThreadPoolExecutor(1) as pool:
             sock.settimeout(_TIMEOUT_S)
@@ -148,7 +153,25 @@ class _AgedNode:
                 answered_at = read_cpu_s(self.pid)
                 longest_s = max(longest_s, answered_at - previous)
             result.result()
-        return longest_s
+        self.pauses[activity].append(longest_s)
+
+    def find_longest_pause_s(self) -> float:
+        """Return the median pause of the request that pauses the node longest."""
+        return max(median(self.pauses[label]) for label in self.list_readers())
+
+    def measure_rss_mib(self) -> float:
+        """Start the node without peers, and return its RSS after a change."""
+        with self.run(peers=0):
+            return read_rss_mib([self.pid])[0]
+
+    def measure_use_cpu_s(self) -> float:
+        """Return the node's CPU time for a change and the most common requests."""
+        began = read_cpu_s(self.pid)
+        self.change()
+        self._fetch_page("/metrics")
+        self._run_command("status")
+        self._fetch_page("/page/machines")
+        return read_cpu_s(self.pid) - began
 
     def _run_command(self, line: str) -> None:
         with closing(open_client(self._control, _TIMEOUT_S)) as client:
@@ -174,6 +197,9 @@ class _AgedNode:
                         break
 
 
+_Prepare = Callable[..., _PreparedNode]
+
+
 def _wait_until(condition: Callable[[], bool], failure: str) -> None:
     """Poll `condition`. Raise BenchError with the message `failure` after `_TIMEOUT_S`."""
     deadline = monotonic() + _TIMEOUT_S
@@ -184,82 +210,99 @@ def _wait_until(condition: Callable[[], bool], failure: str) -> None:
 
 
 def measure(directory: Path, per_day: int = _PER_DAY, rounds: int = _ROUNDS) -> list[BenchRow]:
-    """Measure the pauses and the memory of a node after a week with `per_day` departures a day."""
+    """Measure a node after a week with `per_day` departures a day, and a node without a past."""
     baseline = unpack_baseline(directory)
     week = Past(tombstones=per_day, forgotten=6 * per_day)
-    crowded = week._replace(tombstones=_CROWDED * per_day)
     with run_collector() as (_, port):
-        receiver = f"http://{HOST}:{port}/alert"
-        # The baseline is left out of the crowded case, in which 0.15.0 needs most of a minute per request.
-        cases = ((GOSSIPD_SCRIPT, week), (baseline, week), (GOSSIPD_SCRIPT, crowded))
-        pauses = _measure_pauses([_AgedNode(each, directory, past, receiver) for each, past in cases], rounds)
-        sizes = [
-            _measure_alert_state_mib(each, directory, week, receiver) for each in (GOSSIPD_SCRIPT, baseline)
+        prepare = partial(_PreparedNode, parent=directory, receiver=f"http://{HOST}:{port}/alert")
+        return [
+            *_measure_pauses(prepare, baseline, week, rounds),
+            *_measure_alert_state(prepare, baseline, week),
+            *_measure_without_past(prepare, baseline, rounds),
         ]
-    return [*_make_pause_rows(*pauses, per_day=per_day), *_make_memory_rows(*sizes, departures=sum(week))]
 
 
-def _measure_pauses(nodes: Sequence[_AgedNode], rounds: int) -> list[_Pauses]:
-    """Return the pauses of each node. The nodes take turns, and each request follows a change."""
-    pauses: list[_Pauses] = [defaultdict(list) for _ in nodes]
-    with ExitStack() as stack:
-        for node in nodes:
-            stack.enter_context(node.run(_PEERS))
-        for _ in range(rounds):
-            for node, found in zip(nodes, pauses, strict=True):
-                found[_CHANGE].append(node.measure_pause_s(node.change_and_settle))
-            for label in nodes[0].list_readers():
-                for node in nodes:
-                    node.change()
-                sleep(_SETTLE_S)
-                for node, found in zip(nodes, pauses, strict=True):
-                    found[label].append(node.measure_pause_s(node.list_readers()[label]))
-    return pauses
+def _measure_pauses(prepare: _Prepare, baseline: Path, week: Past, rounds: int) -> list[BenchRow]:
+    """Report each pause beside the baseline's, and with more tombstones. The targets are for the longest.
 
-
-def _measure_alert_state_mib(program: Path, directory: Path, past: Past, receiver: str) -> list[float]:
-    """Return the RSS that the alert state adds: at the first start, and after a restart."""
-    plain = _AgedNode(program, directory, past, receiver, has_alerts=False)
-    alerting = _AgedNode(program, directory, past, receiver)
-    sizes = []
-    for node in (plain, alerting, alerting):
-        with node.run(peers=0):
-            sizes += read_rss_mib([node.pid])
-    return [size - sizes[0] for size in sizes[1:]]
-
-
-def _make_pause_rows(ours: _Pauses, released: _Pauses, crowded: _Pauses, per_day: int) -> list[BenchRow]:
-    few = f"with {per_day:,} tombstones"
-    many = f"with {_CROWDED * per_day:,} tombstones"
+    The baseline runs only one round, and not with more tombstones: 0.15.0 needs 40 s per request there.
+    """
+    crowded_week = week._replace(tombstones=_CROWDING * week.tombstones)
+    ours = prepare(GOSSIPD_SCRIPT, week)
+    crowded = prepare(GOSSIPD_SCRIPT, crowded_week)
+    released = prepare(baseline, week)
+    with ours.run(_PEERS), crowded.run(_PEERS):
+        with released.run(_PEERS):
+            _record_pauses([ours, crowded, released])
+        for _ in range(rounds - 1):
+            _record_pauses([ours, crowded])
+    few = f"with {week.tombstones:,} tombstones"
+    many = f"with {crowded_week.tombstones:,} tombstones"
     rows = []
-    for activity, samples in ours.items():
-        label = f"pause while a node {activity if activity == _CHANGE else f'answers {activity}'}"
-        rows.append(row_with_baseline(f"{label}, {few}", samples, released[activity], format_ms, _RELEASE))
-        rows.append(row_with_baseline(f"{label}, {many}", crowded[activity], samples, format_ms, few))
+    for activity, samples in ours.pauses.items():
+        label = f"pause during {activity}"
+        before = released.pauses[activity] * rounds
+        rows.append(row_with_baseline(f"{label}, {few}", samples, before, format_ms, _RELEASE))
+        rows.append(row_with_baseline(f"{label}, {many}", crowded.pauses[activity], samples, format_ms, few))
     label = "longest pause during a scrape, `status`, `doctor` or a page"
-    longest = [_find_longest_s(ours)]
-    limits = [
-        row_with_baseline(f"{label}, {few}", longest, [_PAUSE_MAX_S], format_ms, "as the limit", 1),
-        row_with_baseline(
-            f"{label}, {many}", [_find_longest_s(crowded)], longest, format_ms, few, _GROWTH_MAX
-        ),
-    ]
-    return [*rows, *map(for_manual, limits)]
+    longest = [ours.find_longest_pause_s()]
+    limit = row_with_baseline(f"{label}, {few}", longest, [_PAUSE_MAX_S], format_ms, _LIMIT, 1)
+    growth = row_with_baseline(
+        f"{label}, {many}", [crowded.find_longest_pause_s()], longest, format_ms, few, _GROWTH_MAX
+    )
+    return [*rows, for_manual(limit), for_manual(growth)]
 
 
-def _find_longest_s(pauses: Mapping[str, Sequence[float]]) -> float:
-    """Return the median pause of the request that pauses the node longest."""
-    return max(median(samples) for activity, samples in pauses.items() if activity != _CHANGE)
+def _record_pauses(nodes: Sequence[_PreparedNode]) -> None:
+    """Run one round, in which the nodes take turns, and each request follows a change."""
+    for node in nodes:
+        node.record_pause(_CHANGE, node.change_and_settle)
+    for label in nodes[0].list_readers():
+        for node in nodes:
+            node.change()
+        sleep(_SETTLE_S)
+        for node in nodes:
+            node.record_pause(label, node.list_readers()[label])
 
 
-def _make_memory_rows(ours: Sequence[float], released: Sequence[float], departures: int) -> list[BenchRow]:
-    label = f"memory for the alert state of {departures:,} departures in a week"
-    format_mib = "{:.1f} MiB".format
+def _measure_alert_state(prepare: _Prepare, baseline: Path, week: Past) -> list[BenchRow]:
+    """Report the RSS that the alert state adds to a node with the same tombstones.
+
+    The first start loads the whole week, as after an upgrade from 0.15.0. The target is for the second start,
+    which loads what the node itself has kept, as if it had run all week.
+    """
+    first = []
+    second = []
+    for program in (GOSSIPD_SCRIPT, baseline):
+        plain_mib = prepare(program, week, has_alerts=False).measure_rss_mib()
+        node = prepare(program, week)
+        first.append(node.measure_rss_mib() - plain_mib)
+        second.append(node.measure_rss_mib() - plain_mib)
+    label = f"memory for the alert state of {week.tombstones + week.forgotten:,} departures in a week"
     return [
-        row_with_baseline(f"{label}, first start", ours[:1], released[:1], format_mib, _RELEASE),
-        row_with_baseline(f"{label}, restarted", ours[1:], released[1:], format_mib, _RELEASE),
-        for_manual(row_with_baseline(label, ours[1:], [_ALERT_STATE_MAX_MIB], format_mib, "as the limit", 1)),
+        row_with_baseline(f"{label}, first start", first[:1], first[1:], _format_mib, _RELEASE),
+        row_with_baseline(f"{label}, second start", second[:1], second[1:], _format_mib, _RELEASE),
+        for_manual(row_with_baseline(label, second[:1], [_ALERT_STATE_MAX_MIB], _format_mib, _LIMIT, 1)),
     ]
+
+
+def _measure_without_past(prepare: _Prepare, baseline: Path, rounds: int) -> list[BenchRow]:
+    """Compare new nodes that are in use. The nodes of `idle` and `fleet` have no alerts or readers."""
+    nodes = [prepare(program, Past(0, 0)) for program in (GOSSIPD_SCRIPT, baseline)]
+    with nodes[0].run(_PEERS), nodes[1].run(_PEERS):
+        cpu_s = [node.measure_use_cpu_s() for _ in range(_USES_PER_ROUND * rounds) for node in nodes]
+        rss_mib = read_rss_mib([node.pid for node in nodes])
+    return [
+        row_with_baseline(f"{label}, without a past", both[::2], both[1::2], formatter, _RELEASE, target)
+        for label, both, formatter, target in (
+            ("CPU time for a change, a scrape, `status` and a page", cpu_s, format_ms, _CPU_RATIO_MAX),
+            ("memory (RSS) of a node with alerts and readers", rss_mib, _format_mib, _RSS_RATIO_MAX),
+        )
+    ]
+
+
+def _format_mib(size: float) -> str:
+    return f"{size:.1f} MiB"
 
 
 def main() -> None:

@@ -56,7 +56,7 @@ class _Departure(NamedTuple):
 
 
 def write_snapshot(directory: Path, own: Address, past: Past, receiver: str | None) -> Address:
-    """Write the snapshot of the node at `own`, and return the address of its latest tombstone.
+    """Write the snapshot of the node at `own`, and return the address of its latest tombstone, or `own`.
 
     `receiver` is the URL that got the alerts. With None, the snapshot has no alert state.
     """
@@ -79,7 +79,7 @@ def write_snapshot(directory: Path, own: Address, past: Past, receiver: str | No
     )
     with closing(SnapshotStore(str(directory), own)) as store:
         store.save(snapshot)
-    return recent[-1].address
+    return recent[-1].address if recent else own
 
 
 def _spread(count: int, begin: float, end: float) -> list[float]:

@@ -13,7 +13,7 @@ from gossip.lab.load.target import HOST
 from tests.support.log.collectors import HAS_RELP
 from tests.support.processes import ROOT
 from tools import doc_tables
-from tools.bench import calibration, discovery, events, fleet, idle, library, listener, relp, tls
+from tools.bench import calibration, discovery, events, fleet, idle, library, listener, past, relp, tls
 from tools.bench.__main__ import main
 from tools.bench.rows import BenchRow, for_manual, format_misses, format_table
 from tools.bench.servers import (
@@ -232,6 +232,16 @@ def test_event_loop_stalls_are_measured(monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.setattr(fleet, "_READ_REPEATS", 1)
     rows = fleet.measure_stalls()
     assert len(rows) == 7 and all(row.ratio > 0 for row in rows)
+
+
+def test_a_node_with_a_past_is_measured_beside_the_released_version(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(past, "_SETTLE_S", 0)
+    monkeypatch.setattr(past, "_USES_PER_ROUND", 1)
+    rows = past.measure(tmp_path, per_day=100, rounds=1)
+    assert [row.target for row in rows if row.target] == [1, 6, 1, 1.15, 1.05]
+    assert all(
+        row.ratio > 0 for row in rows if "alert state" not in row.label
+    )  # a difference may be negative
 
 
 def test_tls_cost_is_measured_at_both_ends(tmp_path: Path) -> None:
