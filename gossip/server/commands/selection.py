@@ -230,6 +230,8 @@ def _unite_history(
 def _has_text(entry: HistoryEntry, text: str) -> bool:
     if text == "unhealthy" and entry.kind == "ill" and (entry.failing or entry.more_failing):
         return True  # the entry reads "is failing health check"
+    if entry.kind == "misbehaving" and text in "was banned for sending false information":
+        return True  # scripts may search for the former sentence
     return text == entry.kind or text in format_history_entry(entry)
 
 
@@ -269,7 +271,8 @@ def _find_states(members: Sequence[MemberView], words: Sequence[str]) -> list[st
     """Return the words for states and their abbreviations. `b` is one only while it selects somebody."""
 
     def is_abbreviation(word: str) -> bool:
-        if not any(state.startswith(word) for state in STATE_WORDS):
+        # `blacklist` may be the name of a mail server's check, which must narrow the list.
+        if not any(state.startswith(word) for state in STATE_WORDS - {"blacklisted"}):
             return False
         return len(word) >= _ABBREVIATION_MIN or bool(_select_by_health(members, [word]))
 

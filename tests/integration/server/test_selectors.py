@@ -250,6 +250,21 @@ def test_status_keeps_the_released_keys_for_misbehaving_hosts():
     assert not health.keys() & {"misbehaving", "blacklisted"}
 
 
+@pytest.mark.parametrize("word", ["banned", "ban", "false", "blacklisted", "misbehaving"])
+def test_history_finds_a_ban_by_its_former_words_too(word):
+    node = build_node()
+    node.history.append("misbehaving", HOSTS[1].entry.address, 1000.0)
+    node.history.append("dead", HOSTS[2].entry.address, 1000.0)
+    entries = json.loads(run_command(node, f"history {word} --json").lines[0])
+    assert [each["kind"] for each in entries] == ["misbehaving"]
+
+
+def test_a_check_named_blacklist_narrows_the_list():
+    mail = replace(HOSTS[1], failing=(FailingCheck("blacklist", 1),))
+    node = build_node([HOSTS[0], mail, replace(HOSTS[2], failing=(FailingCheck("disk", 1),))])
+    assert list_names(node, "members failing blacklist") == mail.name
+
+
 def test_the_status_line_counts_a_blacklisted_host_as_status_does():
     assert format_tombstone_counts({"dead": 2, "misbehaving": 1}) == "2 dead, 1 blacklisted"
 

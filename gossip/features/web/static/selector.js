@@ -75,7 +75,8 @@ function applyWord(hosts, word) {
   // Only states are alternatives. Any other word may be a host that has not joined yet, and must select nobody.
   if (STATE_WORDS.includes(word)) return ["health", selectByState(hosts, word)];
   const inState = hosts.filter((host) => hasHealth(host, word));
-  const isAbbreviation = STATE_WORDS.some((each) => each.startsWith(word)) && (word.length >= ABBREVIATION_MIN || inState.length > 0);
+  // `blacklist` may be the name of a mail server's check, which must narrow the list.
+  const isAbbreviation = STATE_WORDS.some((each) => each !== "blacklisted" && each.startsWith(word)) && (word.length >= ABBREVIATION_MIN || inState.length > 0);
   if (isAbbreviation) return ["health", inState];
   return [`text ${word}`, hosts.filter((host) => contains(host, word))];
 }
