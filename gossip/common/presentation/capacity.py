@@ -13,6 +13,7 @@ from collections.abc import Iterable, Sequence
 
 from gossip.common.presentation.outage import HostViews, Outage, OutageKind
 from gossip.common.presentation.outage_text import SERVICES_MAX, Escaper
+from gossip.common.util.slices import in_slices
 from gossip.core.host import HostId
 from gossip.core.text import format_count, printable
 from gossip.core.views.models import MemberView, find_policy
@@ -27,15 +28,15 @@ def format_remaining_capacity(
 
     The loss of a whole host affects its `role` tag, and a check with a scope only the services in that scope.
     An outage of gossipd alone affects nothing, since the host may still be doing its job. The same goes for
-    those `tombstones` that are expected back, although they are not counted.
+    those `tombstones` that are expected back, although they are not counted. May yield.
     """
     lost: dict[HostId, list[Outage]] = {}
-    for each in outages:
+    for each in in_slices(outages):
         for view in each.hosts if each.kind != OutageKind.STOPPED else ():
             lost.setdefault(view.host_id, []).append(each)
     services = {
         service
-        for view in hosts
+        for view in in_slices(hosts)
         for each in lost.get(view.host_id, ())
         for service in each.scopes.get(view.host_id, [f"role={view.tags.get('role', '')}"])
         if _provides(view, service)
@@ -45,9 +46,13 @@ def format_remaining_capacity(
     exhausted = []
     remaining = []
     for service in sorted(services):
-        providers = [view for view in hosts if _provides(view, service)]
-        verdicts = [_judge_health(view, service, lost.get(view.host_id, ()), named) for view in providers]
-        uncounted = [_judge_health(view, service, (), named) for view in away if _provides(view, service)]
+        providers = [view for view in in_slices(hosts) if _provides(view, service)]
+        verdicts = [
+            _judge_health(view, service, lost.get(view.host_id, ()), named) for view in in_slices(providers)
+        ]
+        uncounted = [
+            _judge_health(view, service, (), named) for view in in_slices(away) if _provides(view, service)
+        ]
         label = escape(service.removeprefix("role="))
         if any(verdicts):
             remaining.append(f"{label} {verdicts.count(True)}/{len(verdicts)}")
