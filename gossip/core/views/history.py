@@ -30,7 +30,9 @@ from gossip.core.wire.record import Record
 
 MAX_HISTORY_ENTRIES = 500
 _MAX_ENTRIES_PER_MEMBER = 50  # fewer once the log is full
-_LATEST_DEPARTURES = 20  # hosts whose entries count like those of members
+_LATEST_DEPARTURES = 20
+_RECENT_S = 600.0  # long enough for a reboot
+_DEPARTURES_MAX = MAX_HISTORY_ENTRIES // 4
 DAY_S = 86_400.0
 _SETTLING_S = 60.0  # discovery of existing members ends after a pause of this length
 _RESTART_GRACE_S = 10.0
@@ -284,21 +286,30 @@ class History:
         if len(self._log.entries_for(new.host_id)) > _MAX_ENTRIES_PER_MEMBER:
             self._drop_most_frequent(self._log.entries_for(new.host_id))
         if len(self._log.entries) > MAX_HISTORY_ENTRIES:
-            self._drop_most_frequent(max(self._list_expendable(), key=len))
+            expendable = self._find_oldest_departed(new.at) or max(self._log.by_member.values(), key=len)
+            self._drop_most_frequent(expendable)
         expired = takewhile(lambda item: item[1].at < new.at - DAY_S, self._log.entries.items())
         for entry_id, entry in list(expired):
             self._remove(entry.host_id, entry_id)
 
-    def _list_expendable(self) -> Iterable[Mapping[int, HistoryEntry]]:
-        """Return the entries of each host that may lose one to make room.
+    def _find_oldest_departed(self, now: float) -> Mapping[int, HistoryEntry] | None:
+        """Return the entries of the host that departed first, among those that must give way to members.
 
         Three hundred short jobs must not erase what has happened to a database. But if departed hosts always
-        went first, a large cluster would forget each death at once. So they may keep half of the log.
+        went first, a large cluster would forget each loss at once. So the latest ones are spared, and more of
+        them while they may be rebooting. The death itself is kept for longer than the entries before it.
         """
-        departed = [self._log.entries_for(host) for host in self._departed]
-        if len(departed) > _LATEST_DEPARTURES and sum(map(len, departed)) > MAX_HISTORY_ENTRIES // 2:
-            return sorted(departed, key=max)[:-_LATEST_DEPARTURES]
-        return self._log.by_member.values()
+        oldest = None
+        deaths = 0
+        for rank, entries in enumerate(sorted(map(self._log.entries_for, self._departed), key=max)[::-1]):
+            last = entries[max(entries)]
+            is_recent = last.at > now - _RECENT_S
+            if rank >= (_DEPARTURES_MAX if is_recent else _LATEST_DEPARTURES):
+                is_latest_death = last.kind == "dead" and (is_recent or deaths < _DEPARTURES_MAX)
+                if len(entries) > 1 or not is_latest_death:
+                    oldest = entries
+            deaths += last.kind == "dead"
+        return oldest
 
     def _drop_most_frequent(self, entries: Mapping[int, HistoryEntry]) -> None:
         """Drop the oldest of these entries of the most frequent kind, so rare kinds survive."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import product
 from types import SimpleNamespace
 from typing import Any
 
@@ -142,55 +141,75 @@ def test_a_noisy_member_cannot_evict_the_history_of_others() -> None:
         assert (first.kind, last.detail) == ("unreachable", "deploy 499"), "nor what happened to itself"
     for port in range(2 * MAX_HISTORY_ENTRIES):
         history.handle_event(changes.departed(Address("10.0.0.2", port + 1), "timeout"), BEGAN)
-    assert len(format_entries(history)) == MAX_HISTORY_ENTRIES and not history.entries_for(B)
+    assert len(format_entries(history)) == MAX_HISTORY_ENTRIES and not history.entries_for(A)
 
 
-def run_jobs(history, count, ending, ip="10.0.0.2"):
+def run_jobs(history, count, ending, ip="10.0.0.2", began=BEGAN, every_s=60):
     jobs = [Address(ip, port + 1) for port in range(count)]
-    for job in jobs:
-        history.handle_event(changes.joined(job, started=int(BEGAN)), BEGAN)
-        history.handle_event(changes.departed(job, "timeout" if ending == "retired" else ending), BEGAN)
+    for number, job in enumerate(jobs):
+        at = began + number * every_s
+        history.handle_event(changes.joined(job, started=int(at)), at)
+        history.handle_event(changes.departed(job, "timeout" if ending == "retired" else ending), at)
         if ending == "retired":
-            history.handle_event(changes.forgotten(job, Cause.RETIRED), BEGAN)
-        elif ending == "timeout":
-            history.handle_event(ev.MemberStable(job, 60.0), BEGAN)
+            history.handle_event(changes.forgotten(job, Cause.RETIRED), at)
+        elif ending == "misbehaving":
+            history.handle_event(ev.MemberStable(job, 60.0), at)
         elif ending == "refused":
-            history.handle_event(changes.forgotten(DisplacedHost(job, "job"), Cause.DISPLACED), BEGAN)
+            history.handle_event(changes.forgotten(DisplacedHost(job, "job"), Cause.DISPLACED), at)
     return jobs
 
 
-@pytest.mark.parametrize("ending", ["left", "timeout", "refused", "retired"])
+def log_events(history, host, count, at=BEGAN):
+    for number in range(count):
+        history.handle_event(ev.UserEventReceived(host, "deploy", str(number)), at)
+
+
+@pytest.mark.parametrize("ending", ["left", "timeout", "refused", "misbehaving", "retired"])
 def test_short_jobs_do_not_evict_the_history_of_present_hosts(ending) -> None:
     history, _ = make_history()
     history.handle_event(changes.departed(A, "refused"), BEGAN)
     history.handle_event(changes.returned(A, 190.0), BEGAN)
-    for host, number in product((OWN, A), range(7)):
-        history.handle_event(ev.UserEventReceived(host, "deploy", str(number)), BEGAN)
-    before = [history.entries_for(host) for host in (OWN, A)]
+    log_events(history, OWN, 7)
+    log_events(history, A, 7)
+    for port in range(125):
+        log_events(history, Address("10.0.0.3", port + 1), 2)
+    present = [*history]
     run_jobs(history, 300, "left")
     history, _ = make_history(restored=tuple(history))
-    run_jobs(history, 600, ending, "10.0.0.4")
-    assert [history.entries_for(host) for host in (OWN, A)] == before
+    run_jobs(history, 600, ending, "10.0.0.4", BEGAN + 20_000)
+    assert [*history][: len(present)] == present
     assert len([*history]) == MAX_HISTORY_ENTRIES
 
 
-def test_the_latest_loss_keeps_its_story_and_earlier_ones_their_end() -> None:
+def test_a_burst_of_jobs_leaves_room_for_present_hosts() -> None:
     history, _ = make_history()
-    jobs = run_jobs(history, 400, "left")
-    for number in range(7):
-        history.handle_event(ev.UserEventReceived(A, "deploy", str(number)), BEGAN)
-    history.handle_event(changes.departed(A, "refused"), BEGAN)
-    history.handle_event(changes.joined(B, started=int(BEGAN)), BEGAN)
+    log_events(history, A, 7)
+    run_jobs(history, 600, "left", every_s=0)
+    assert len(history.entries_for(A)) == 7
+
+
+def test_a_dead_host_keeps_its_story_longer_than_earlier_jobs_and_its_death_longer_than_later_ones() -> None:
+    history, _ = make_history()
+    run_jobs(history, 300, "left")
+    log_events(history, A, 7, BEGAN + 20_000)
+    history.handle_event(changes.departed(A, "refused"), BEGAN + 20_000)
+    run_jobs(history, 100, "left", "10.0.0.4", BEGAN + 20_000)
     assert len(history.entries_for(A)) == 8
-    assert {history.entries_for(job)[-1].kind for job in jobs} == {"left"}
+    run_jobs(history, 600, "left", "10.0.0.5", BEGAN + 30_000)
+    assert [each.kind for each in history.entries_for(A)] == ["dead"]
 
 
-def test_a_large_cluster_remembers_the_loss_of_a_rack() -> None:
+@pytest.mark.parametrize(
+    ("ending", "count", "later_s"), [("left", 100, 0), ("dead", 100, 9000), ("dead", 300, 0)]
+)
+def test_a_large_cluster_remembers_the_loss_of_a_zone(ending, count, later_s) -> None:
     history, _ = make_history()
     for port in range(2 * MAX_HISTORY_ENTRIES):
-        history.handle_event(changes.joined(Address("10.0.0.3", port + 1), started=int(BEGAN)), BEGAN)
-    rack = run_jobs(history, 100, "left")
-    assert {history.entries_for(host)[-1].kind for host in rack} == {"left"}
+        log_events(history, Address("10.0.0.3", port + 1), 1)
+    zone = run_jobs(history, count, ending, every_s=0)
+    for port in range(150):
+        log_events(history, Address("10.0.0.4", port + 1), 1, BEGAN + later_s)
+    assert {history.entries_for(host)[-1].kind for host in zone} == {ending}
 
 
 def test_history_survives_a_restart() -> None:
