@@ -8,7 +8,7 @@ services, because tags cannot tell an application from its exporter.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 
 from gossip.common.presentation.outage import HostViews, Outage, OutageKind
@@ -41,18 +41,15 @@ def format_remaining_capacity(
         for service in each.scopes.get(view.host_id, [f"role={view.tags.get('role', '')}"])
         if _provides(view, service)
     }
-    away = [view for view in tombstones if view.expected_back]
+    by_service = _index_by_service(hosts)
+    away = _index_by_service(view for view in tombstones if view.expected_back)
     named = find_policy(hosts).services
     exhausted = []
     remaining = []
-    for service in sorted(services):
-        providers = [view for view in in_slices(hosts) if _provides(view, service)]
-        verdicts = [
-            _judge_health(view, service, lost.get(view.host_id, ()), named) for view in in_slices(providers)
-        ]
-        uncounted = [
-            _judge_health(view, service, (), named) for view in in_slices(away) if _provides(view, service)
-        ]
+    for service in in_slices(sorted(services)):
+        providers = in_slices(by_service[service.lower()])
+        verdicts = [_judge_health(view, service, lost.get(view.host_id, ()), named) for view in providers]
+        uncounted = [_judge_health(view, service, (), named) for view in in_slices(away[service.lower()])]
         label = escape(service.removeprefix("role="))
         if any(verdicts):
             remaining.append(f"{label} {verdicts.count(True)}/{len(verdicts)}")
@@ -65,6 +62,16 @@ def format_remaining_capacity(
         sentences.append(f"Still healthy: {', '.join(remaining[:SERVICES_MAX])}.")
     listed = [view for view in hosts if view.fallback and any(_provides(view, each) for each in services)]
     return sentences + _describe_listed(listed, escape)
+
+
+def _index_by_service(hosts: Iterable[MemberView]) -> defaultdict[str, list[MemberView]]:
+    """Return the hosts that provide each service, by its lower-case name; see `_provides`."""
+    index = defaultdict(list)
+    for view in in_slices(hosts):
+        forms = (form for name, value in view.tags.items() if value for form in (name, f"{name}={value}"))
+        for service in {form.lower() for form in forms}:
+            index[service].append(view)
+    return index
 
 
 def _provides(view: MemberView, service: str) -> bool:

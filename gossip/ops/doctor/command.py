@@ -212,8 +212,8 @@ def main(argv: Sequence[str], load_planned: PlannedLoader) -> int:
         listed = [finding.to_json() for finding in findings]
         print_lines([json.dumps({"node": own, "runs": running is not None, "findings": listed})])
     else:
-        shown = omit_older_losses(findings, (running and running.problems) or ())
-        print_lines(_format_report(own, running, shown))
+        for_text = omit_older_losses(findings, (running and running.problems) or ())
+        print_lines(_format_report(own, running, for_text))
     return int(any(finding.severity == "fail" for finding in findings))
 
 

@@ -51,7 +51,7 @@ def omit_older_losses(findings: Sequence[Finding], problems: Sequence[Problem]) 
     """Return the findings for the text report, in which one note replaces the older of the node's outages."""
     _, older = split_older_losses(problems)
     omitted = {*map(report_problem, older)}
-    shown = [each for each in findings if each not in omitted]
+    listed = [each for each in findings if each not in omitted]
     if older:
-        shown.append(Finding("note", OTHER_HOSTS, describe_omitted(older, "doctor")))
-    return shown
+        listed.append(Finding("note", OTHER_HOSTS, describe_omitted(older, "doctor")))
+    return listed

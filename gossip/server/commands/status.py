@@ -59,8 +59,8 @@ def format_status(node: NodeApi, state: ClusterState) -> list[str]:
     rows.append(("problems", str(len(problems) or "none")))
     first, *others = align_columns(rows)
     heading = StyledLine(first, "" if status.strategy is None else as_text.BAD)
-    shown, omitted = split_older_losses(problems)
-    lines = [heading, *others, *(_format_problem(each, state.wall) for each in shown)]
+    listed, omitted = split_older_losses(problems)
+    lines = [heading, *others, *(_format_problem(each, state.wall) for each in listed)]
     if omitted:
         lines.append(f"  {describe_omitted(omitted, 'status')}")
     return lines

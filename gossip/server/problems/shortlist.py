@@ -5,7 +5,6 @@ A day of autoscaling can leave a thousand outages of hosts that are gone. Only t
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
@@ -32,25 +31,25 @@ def shorten_problems(problems: Sequence[Problem], limit: int) -> list[Problem]:
 def split_older_losses(problems: Sequence[Problem]) -> tuple[list[Problem], list[Problem]]:
     """Split the result of `list_problems` into what `status` and `doctor` print, and the older losses."""
     older = {*_rank_losses(problems)[_LOSSES_IN_TEXT:]}
-    shown = [each for index, each in enumerate(problems) if index not in older]
-    return shown, [problems[index] for index in sorted(older)]
+    listed = [each for index, each in enumerate(problems) if index not in older]
+    return listed, [problems[index] for index in sorted(older)]
 
 
 def describe_omitted(losses: Sequence[Problem], command: str) -> str:
     """Say how many `losses` the text of `command` leaves out, and how to see them."""
-    count = format_count(len(losses), "earlier outage is", "earlier outages are")
+    count = format_count(len(losses), "more outage is", "more outages are")
     return f"{count} not shown; {quote_command(f'{command} --json')} lists all"
 
 
 def _rank_losses(problems: Sequence[Problem]) -> list[int]:
-    """Return the indexes of the losses, the latest first.
+    """Return the indexes of the losses, those to keep first.
 
-    The list has each kind newest first. The kinds alternate, so that a scale-in does not hide a death.
+    These are the latest of each kind, and then the others in the order of the list, which has deaths before
+    overdue departures, each newest first. So a scale-in hides no death, nor many deaths the latest departure.
     """
-    counts = Counter[str]()
-    ranks = {}
+    by_kind: dict[str, list[int]] = {}
     for index, each in enumerate(problems):
         if each.kind in _LOSS_KINDS and each.severity == "error":
-            counts[each.kind] += 1
-            ranks[index] = counts[each.kind]
-    return sorted(ranks, key=ranks.__getitem__)
+            by_kind.setdefault(each.kind, []).append(index)
+    latest = [indexes[0] for indexes in by_kind.values()]
+    return latest + sorted(index for indexes in by_kind.values() for index in indexes[1:])

@@ -5,7 +5,7 @@ import { selectHosts } from "./selector.js";
 const FIELDS = ["name", "health", "address", "state", "note"]; // all other columns are tags
 const TAGS = 4; // at most this many tags get a column
 const ROWS = 500; // more rows are not useful, and a browser needs seconds to lay out 10,000
-const LOSSES = ["dead", "cut off", "silent", "shut out", "absent"]; // the health of hosts that are gone
+const LOSSES = ["dead", "cut off", "silent", "shut out", "absent", "missing"]; // the health of hosts that are gone
 const compareNatural = new Intl.Collator("en", { numeric: true }).compare; // sorts web-2 before web-10
 
 export const view = { sort: "", isReversed: false, group: "", terms: [], open: "" };
@@ -97,8 +97,9 @@ function groupHeader(value, members) {
   return makeElement("tr", { class: "group", role: "row" }, makeElement("th", { role: "rowheader" }, `${view.group} ${value || "–"} `, state));
 }
 
-/** Order lost hosts by their claim to a row: the latest first, but an overdue one after all that died. */
-const compareLosses = (a, b) => (a.health === "absent") - (b.health === "absent") || (b.since ?? 0) - (a.since ?? 0);
+/** Order lost hosts by their claim to a row: the latest first, but the overdue and missing ones after all that died. */
+const isOnlyAway = ({ health }) => health === "absent" || health === "missing";
+const compareLosses = (a, b) => isOnlyAway(a) - isOnlyAway(b) || (b.since ?? 0) - (a.since ?? 0);
 
 /**
  * Return the hosts of a group that get a row: the first `most`, the unhealthy ones, and the expanded one. Lost hosts

@@ -39,7 +39,7 @@ def build_node(departures, members=0):
             0,
             1,
             name=f"job-{number}",
-            tags={"http": "80", "zone": "spot"},
+            tags={"http": "80", "zone": "spot", "role": f"job-{number}"},
             status=status,
             blacklisted=reason,
             tombstone_age_s=100.0 + 30 * (number // 2),
@@ -74,9 +74,14 @@ def test_status_and_doctor_print_twenty_outages_and_all_other_problems(monkeypat
         assert count_outages(text) == 20
         assert all(each in text for each in ("HTTP 503", "No space left", "drained", "job-0,", "job-2,"))
         assert (f"{command} --json` lists all" in text) == (outages > 20)
-        assert outages <= 20 or f"{outages - 20} earlier outage" in text
+        assert outages <= 20 or f"{outages - 20} more outage" in text
     assert count_outages(json.dumps(read_status(node)["problems"])) == outages
     assert count_outages(run_doctor(node, monkeypatch, capsys, "--json")) == outages
+
+
+def test_overdue_departures_hide_no_death():
+    text = "\n".join(run_command(build_node(60), "status").lines)
+    assert (text.count("has been dead since"), text.count("not returned")) == (15, 5)
 
 
 def test_the_metric_and_the_page_keep_the_present_and_the_latest_losses():
