@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain, repeat
 from math import inf
@@ -45,9 +45,9 @@ from gossip.features.alerts.recorder import (
     derive_departure_fingerprint,
     update_departures,
 )
+from gossip.features.alerts.replay import ClaimReplay
 from gossip.features.alerts.scheduler import (
     CLAIM_REPLAY_S,
-    DEPARTED_CLAIMS_MAX,
     HEAL_S,
     SEND_S,
     AlertScheduler,
@@ -58,6 +58,7 @@ from gossip.features.alerts.succession import find_predecessors
 
 _STALL_S = 2.0  # waking this late means that the process was stalled
 _PAUSE_S = 0.1
+_REPLAY_DELAY_S = 0.2  # by then every outbox has noticed a new sender
 _RECONCILE_DELAY_S = 1.0  # many members may change at once
 _STARTUP_S = 20.0  # how long a starting node needs to learn what happened while it was down
 _FOREIGN_CLAIMS_MAX = 1000
@@ -141,6 +142,8 @@ class Notifier:
             self._saved = _SavedState()
         self._startup_timer = gevent.spawn_later(_startup_remaining_s(members), self._finish_startup)
         self._reconcile_timer: Greenlet | None = None
+        self._replay = ClaimReplay()
+        self._replay_timer: Greenlet | None = None
 
     @property
     def _all_outboxes(self) -> list[_Outbox]:
@@ -163,8 +166,6 @@ class Notifier:
         self._update_outboxes(
             self._departure_outboxes, wanted if left_after_s else {}, predecessors, is_departure=True
         )
-        for outbox in self._all_outboxes:  # they share the node's rate limit
-            outbox.departed_claims_max = max(1, DEPARTED_CLAIMS_MAX // len(self._all_outboxes))
         self._reconcile()
 
     def _update_outboxes(
@@ -185,7 +186,9 @@ class Notifier:
             if receiver in outboxes:
                 continue
             backoff = self._outboxes[receiver].backoff if is_departure else ReceiverBackoff()
-            outbox = _Outbox(self._node, receiver, url, backoff, is_departure=is_departure)
+            outbox = _Outbox(
+                self._node, receiver, url, backoff, self._repeat_claims, is_departure=is_departure
+            )
             outboxes[receiver] = outbox
             if predecessor := stopped.get(predecessors.get(receiver, "")):
                 for fingerprint, sender, claim, received in self._foreign_claims:
@@ -261,7 +264,7 @@ class Notifier:
 
     def close(self) -> None:
         """Stop all greenlets at once, abandoning any alert in flight."""
-        timers = (self._startup_timer, self._reconcile_timer, self._departure_timer)
+        timers = (self._startup_timer, self._reconcile_timer, self._departure_timer, self._replay_timer)
         greenlets = [timer for timer in timers if timer is not None]
         greenlets += [outbox.greenlet for outbox in self._all_outboxes]
         gevent.killall(greenlets)
@@ -287,6 +290,19 @@ class Notifier:
                 outbox.wakeup.set()
                 return
         self._foreign_claims.append((fingerprint, sender, claim, now))
+
+    def _repeat_claims(self, outbox: _Outbox, repeated: Sequence[DeliveryClaim]) -> None:
+        """Rebroadcast an outbox's claims shortly, together with those of the other outboxes."""
+        members = {view.host_id for view in self._node.members()}
+        of_members = {each.fingerprint for each in outbox.scheduler.incidents if each.host in members}
+        self._replay.add(outbox.fingerprint, repeated, of_members)
+        if self._replay_timer is None or self._replay_timer.ready():
+            self._replay_timer = gevent.spawn_later(_REPLAY_DELAY_S, self._send_replay)
+
+    def _send_replay(self) -> None:
+        with suppress(ValueError):  # rate-limited
+            for kind, text in self._replay.take(time.monotonic()):
+                self._node.send_to_notifiers(kind, text)
 
     def _finish_startup(self) -> None:
         """Presume that peers that stayed up have reported what happened while this node was down.
@@ -371,7 +387,14 @@ class _Outbox:
     """
 
     def __init__(
-        self, node: AlertingNode, receiver: str, url: str, backoff: ReceiverBackoff, *, is_departure: bool
+        self,
+        node: AlertingNode,
+        receiver: str,
+        url: str,
+        backoff: ReceiverBackoff,
+        repeat_claims: Callable[[_Outbox, Sequence[DeliveryClaim]], None],
+        *,
+        is_departure: bool,
     ) -> None:
         self._node = node
         self._receiver = receiver
@@ -380,7 +403,7 @@ class _Outbox:
         self.recipient: ReceiverSpec = parse_receiver(url)
         self.failure = ""  # why the latest alert was not delivered
         self.scheduler = AlertScheduler(node.address)
-        self.departed_claims_max = DEPARTED_CLAIMS_MAX
+        self._repeat_claims = repeat_claims
         self.wakeup = Flag()
         self.is_idle = Flag()
         self.is_idle.set()
@@ -425,9 +448,8 @@ class _Outbox:
         if (startup_s := _startup_remaining_s(members)) and self.witnesses():
             self.scheduler.pause(_now(), min(1.0, startup_s))
         view = self._cluster_view(members)
-        present = {each.host_id for each in members}
-        for claim in self.scheduler.claims_to_repeat(_now(), view.senders, present, self.departed_claims_max):
-            self._broadcast_claim(claim)
+        if repeated := self.scheduler.claims_to_repeat(_now(), view.senders):
+            self._repeat_claims(self, repeated)
         alert = self.scheduler.poll(_now(), view)
         # Some receivers, such as Discord, extend a rate limit if a request comes too early.
         if alert is not None and not self.backoff.is_paused(time.monotonic()):

@@ -31,7 +31,7 @@ crashes, drains and restarts among honest nodes of one version. The state kept h
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Container, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import lru_cache
 from hashlib import blake2b
 from math import inf
@@ -57,8 +57,6 @@ _REMINDER_S: Final = 300.0
 _UNCONFIRMED_REMINDER_S: Final = 30.0  # the reminder delay after an unconfirmed delivery
 _RECOVERY_GROUP_WAIT_S: Final = 60.0  # how long a recovery waits for the rest of its group
 CLAIM_REPLAY_S: Final = 50.0  # a node that starts this soon after a claim still receives it
-# Peers accept 100 claims from a node in two minutes. That must suffice for three replays and new claims.
-DEPARTED_CLAIMS_MAX: Final = 24
 _SUPPRESSED_MAX: Final = 1000
 _DEPARTED_SENDERS_MAX: Final = 1000  # departed senders that keep their rank while an alert is undelivered
 _HOUR_S: Final = 3600
@@ -155,40 +153,26 @@ class AlertScheduler:
         self._budget.restore(charges, now)
         self.pause(now)
 
-    def claims_to_repeat(
-        self,
-        now: Instant,
-        senders: Collection[Address],
-        members: Container[HostId] = (),
-        departed_max: int = DEPARTED_CLAIMS_MAX,
-    ) -> list[DeliveryClaim]:
+    def claims_to_repeat(self, now: Instant, senders: Collection[Address]) -> list[DeliveryClaim]:
         """Return this node's own claims for rebroadcast, if `senders` has a node that the previous call
         lacked.
 
         A node that has just started may have missed them. They are repeated at most once per
-        `CLAIM_REPLAY_S`. The claims about `members` come first, and then the latest `departed_max` others.
+        `CLAIM_REPLAY_S`.
         """
         known = self._last_senders
         self._last_senders = {*senders}
         if self._last_senders <= known or now.mono <= self._repeated_at + CLAIM_REPLAY_S:
             return []
         self._repeated_at = now.mono
-        by_alert: dict[tuple[AlertKind, int, bool], list[Incident]] = {}
+        fingerprints: dict[tuple[AlertKind, int, bool], list[str]] = {}
         for each in self.incidents:
             for kind, sent in each.deliveries.items():
                 is_copied = each.is_merged and kind != "back"  # the peers must not take it for named
                 if sent.sender == self._own and not is_copied:
-                    by_alert.setdefault((kind, sent.alert_id, sent.is_confirmed), []).append(each)
-        present = []
-        departed = []
-        for key, incidents in by_alert.items():
-            claim = DeliveryClaim(*key, [each.fingerprint for each in incidents])
-            if any(each.host in members for each in incidents):
-                present.append(claim)
-            else:
-                departed.append(claim)
-        departed.sort(key=lambda claim: claim.alert_id)
-        return [*present, *departed[-departed_max:]]
+                    key = kind, sent.alert_id, sent.is_confirmed
+                    fingerprints.setdefault(key, []).append(each.fingerprint)
+        return [DeliveryClaim(*key, about) for key, about in fingerprints.items()]
 
     # Decisions.
 
@@ -386,15 +370,13 @@ class AlertScheduler:
         """
         kind = alert.kind
         turn, _ = _turn_at(now - alert.start)
-        lost = {each.host for each in self.incidents}
         by_fingerprint = {each.fingerprint: each for each in alert.incidents}
         for effective_at, sent_at, sender, claim in self.incidents.claims:
             if claim.kind != kind:
                 continue
             # Both sides of a partition recover at the same moment; one alert covers both.
-            is_mutual = (
-                kind == "back" and incident_fingerprint(self._own) in claim.fingerprints and sender in lost
-            )
+            is_about_own = kind == "back" and incident_fingerprint(self._own) in claim.fingerprints
+            is_mutual = is_about_own and bool(self.incidents.list_checks(sender))
             known = [by_fingerprint[each] for each in claim.fingerprints if each in by_fingerprint]
             candidates = alert.incidents if is_mutual else known
             covered = [

@@ -268,8 +268,8 @@ class SimulatedNode(FakeNodeApi):
 
 
 class Outbox(notifier_module._Outbox):
-    def __init__(self, node: Any, receiver: str, url: str, backoff: Any, *, is_departure: bool) -> None:
-        super().__init__(node, receiver, url, backoff, is_departure=is_departure)
+    def __init__(self, *args: Any, is_departure: bool) -> None:
+        super().__init__(*args, is_departure=is_departure)
         self.sending: tuple[float, Any] | None = None
 
     def _send(self, alert: Any) -> None:

@@ -450,7 +450,7 @@ def test_no_alert_is_attempted_before_retry_after_has_passed(
         raise problem
 
     monkeypatch.setattr(notifier_module, "send_alert", refuse)
-    outbox = _Outbox(node, "1f2e3d", "http://127.0.0.1/", ReceiverBackoff(), is_departure=False)
+    outbox = _Outbox(node, "1f2e3d", "http://127.0.0.1/", ReceiverBackoff(), Mock(), is_departure=False)
     outbox.greenlet.kill()
     outbox.scheduler = Mock()
     outbox.scheduler.claims_to_repeat.return_value = []

@@ -2,8 +2,9 @@
 
 from gossip.core.effects import Instant
 from gossip.core.wire.address import Address
-from gossip.features.alerts.claims import incident_fingerprint
+from gossip.features.alerts.claims import DeliveryClaim
 from gossip.features.alerts.incidents import UNLISTED_MAX, Delivery, Incident
+from gossip.features.alerts.replay import ClaimReplay
 from gossip.features.alerts.scheduler import AlertScheduler, SenderView
 from tests.support.alerts.simulated_cluster import AlertingCluster
 from tests.support.cost import count_calls
@@ -49,13 +50,37 @@ def test_a_rolling_restart_leaves_room_for_new_claims(monkeypatch):
         assert site.received == {url: turn * ["lost"] for url in urls}
 
 
-def test_claims_about_members_are_repeated_however_old():
-    own, now = Address("10.0.0.1", 1), Instant(1e6, 0.0)
-    scheduler = AlertScheduler(own)
-    scheduler.restore(build_past(own, 60, now.wall, is_forgotten=False), (), now)
-    claims = scheduler.claims_to_repeat(now, [own], {job(59)}, 4)
-    repeated = [fingerprint for claim in claims for fingerprint in claim.fingerprints]
-    assert repeated == [incident_fingerprint(job(number)) for number in (59, 59, 1, 1, 0, 0)]
+def test_a_replay_has_all_claims_about_members_and_the_latest_others():
+    replay = ClaimReplay()
+    counts = []
+    for now in (0, 51, 102, 153):
+        for receiver in ("aaaaaa", "bbbbbb"):
+            claims = [DeliveryClaim("lost", number, True, [f"{number:06}"]) for number in range(100)]
+            replay.add(receiver, claims, {"000000"})
+        ids = [int(text.split()[1]) for _, text in replay.take(now)]
+        assert (
+            ids == sorted(2 * [0, *range(99, 0, -1)], key=lambda each: each or 100, reverse=True)[: len(ids)]
+        )
+        counts.append(len(ids))
+    assert counts == [80, 8, 2, 78]
+
+
+def test_a_returning_sender_repeats_no_alert_about_departed_hosts(monkeypatch):
+    site = AlertingCluster(monkeypatch, 10, left_after_s={1: 5.0, 2: 5.0})
+    urls = [f"http://chat-{number}.example/" for number in range(2)]
+    for number in range(1, 11):
+        site.set_receivers(number, *(urls if number <= 2 else ()))
+    site.wait(5)
+    site.do(2, "drain", "disk")
+    site.stop(2)
+    for number in range(3, 11):
+        site.stop(number)
+        site.wait(30)
+    site.wait(330)
+    assert site.received == {url: 8 * ["lost"] for url in urls}
+    site.revive(2)
+    site.wait(260)
+    assert [site.received[url].count("lost") for url in urls] == [8, 8]
 
 
 def test_only_the_latest_unlisted_hosts_keep_their_alert_state(monkeypatch):
