@@ -31,7 +31,7 @@ from gossip.core.wire.record import Record
 MAX_HISTORY_ENTRIES = 500
 _MAX_ENTRIES_PER_MEMBER = 50  # fewer once the log is full
 _LATEST_DEPARTURES = 20
-_RECENT_S = 600.0  # long enough for a reboot
+_RECENT_S = 3600.0  # long enough for a reboot, or for an operator to follow up an alert
 _DEPARTURES_MAX = MAX_HISTORY_ENTRIES // 4
 DAY_S = 86_400.0
 _SETTLING_S = 60.0  # discovery of existing members ends after a pause of this length
@@ -297,7 +297,7 @@ class History:
 
         Three hundred short jobs must not erase what has happened to a database. But if departed hosts always
         went first, a large cluster would forget each loss at once. So the latest ones are spared, and more of
-        them while they may be rebooting. The death itself is kept for longer than the entries before it.
+        them while they are recent. The death itself is kept for longer than the entries before it.
         """
         oldest = None
         deaths = 0

@@ -298,6 +298,8 @@ class Notifier:
         self._replay.add(outbox.fingerprint, repeated, of_members)
         if self._replay_timer is None or self._replay_timer.ready():
             self._replay_timer = gevent.spawn_later(_REPLAY_DELAY_S, self._send_replay)
+            for each in self._all_outboxes:  # those for departures would notice the sender a second later
+                each.wakeup.set()
 
     def _send_replay(self) -> None:
         with suppress(ValueError):  # rate-limited

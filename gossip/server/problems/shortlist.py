@@ -5,6 +5,7 @@ A day of autoscaling can leave a thousand outages of hosts that are gone. Only t
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
@@ -14,6 +15,7 @@ from gossip.server.problems.remedies import quote_command
 
 _LOSS_KINDS: Final = ("member_dead", "member_absent", "member_banned")
 _LOSSES_IN_TEXT: Final = 20
+_LATEST_OF_KIND: Final = 5
 
 
 def shorten_problems(problems: Sequence[Problem], limit: int) -> list[Problem]:
@@ -44,12 +46,13 @@ def describe_omitted(losses: Sequence[Problem], command: str) -> str:
 def _rank_losses(problems: Sequence[Problem]) -> list[int]:
     """Return the indexes of the losses, those to keep first.
 
-    These are the latest of each kind, and then the others in the order of the list, which has deaths before
-    overdue departures, each newest first. So a scale-in hides no death, nor many deaths the latest departure.
+    These are the latest few of each kind, and then the others in the order of the list, which has deaths
+    before overdue departures, each newest first. So neither a scale-in nor many deaths hide the other.
     """
-    by_kind: dict[str, list[int]] = {}
+    counts = Counter[str]()
+    ranks = {}
     for index, each in enumerate(problems):
         if each.kind in _LOSS_KINDS and each.severity == "error":
-            by_kind.setdefault(each.kind, []).append(index)
-    latest = [indexes[0] for indexes in by_kind.values()]
-    return latest + sorted(index for indexes in by_kind.values() for index in indexes[1:])
+            ranks[index] = min(counts[each.kind], _LATEST_OF_KIND)
+            counts[each.kind] += 1
+    return sorted(ranks, key=ranks.__getitem__)

@@ -79,8 +79,9 @@ def test_status_and_doctor_print_twenty_outages_and_all_other_problems(monkeypat
     assert count_outages(run_doctor(node, monkeypatch, capsys, "--json")) == outages
 
 
-def test_overdue_departures_hide_no_death():
-    text = "\n".join(run_command(build_node(60), "status").lines)
+@pytest.mark.parametrize("departures", [60, 600])
+def test_deaths_come_first_but_leave_room_for_the_latest_departures(departures):
+    text = "\n".join(run_command(build_node(departures), "status").lines)
     assert (text.count("has been dead since"), text.count("not returned")) == (15, 5)
 
 

@@ -200,7 +200,7 @@ def test_a_dead_host_keeps_its_story_longer_than_earlier_jobs_and_its_death_long
 
 
 @pytest.mark.parametrize(
-    ("ending", "count", "later_s"), [("left", 100, 0), ("dead", 100, 9000), ("dead", 300, 0)]
+    ("ending", "count", "later_s"), [("left", 100, 3000), ("dead", 100, 9000), ("dead", 300, 0)]
 )
 def test_a_large_cluster_remembers_the_loss_of_a_zone(ending, count, later_s) -> None:
     history, _ = make_history()
