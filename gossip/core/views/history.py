@@ -32,7 +32,9 @@ MAX_HISTORY_ENTRIES = 500
 _MAX_ENTRIES_PER_MEMBER = 50  # fewer once the log is full
 _LATEST_DEPARTURES = 20
 _RECENT_S = 3600.0  # long enough for a reboot, or for an operator to follow up an alert
-_DEPARTURES_MAX = MAX_HISTORY_ENTRIES // 4
+_RECENT_ENTRIES_MAX = MAX_HISTORY_ENTRIES // 2
+_LATEST_DEATHS = MAX_HISTORY_ENTRIES // 4
+_OUTAGE_S = 600.0  # an outage keeps all its deaths for this long
 DAY_S = 86_400.0
 _SETTLING_S = 60.0  # discovery of existing members ends after a pause of this length
 _RESTART_GRACE_S = 10.0
@@ -300,15 +302,16 @@ class History:
         them while they are recent. The death itself is kept for longer than the entries before it.
         """
         oldest = None
-        deaths = 0
+        total = deaths = 0
         for rank, entries in enumerate(sorted(map(self._log.entries_for, self._departed), key=max)[::-1]):
             last = entries[max(entries)]
-            is_recent = last.at > now - _RECENT_S
-            if rank >= (_DEPARTURES_MAX if is_recent else _LATEST_DEPARTURES):
-                is_latest_death = last.kind == "dead" and (is_recent or deaths < _DEPARTURES_MAX)
-                if len(entries) > 1 or not is_latest_death:
-                    oldest = entries
+            total += len(entries)
             deaths += last.kind == "dead"
+            is_recent = last.at > now - _RECENT_S and total <= _RECENT_ENTRIES_MAX
+            if rank >= _LATEST_DEPARTURES and not is_recent:
+                keeps_death = last.kind == "dead" and (deaths <= _LATEST_DEATHS or last.at > now - _OUTAGE_S)
+                if len(entries) > 1 or not keeps_death:
+                    oldest = entries
         return oldest
 
     def _drop_most_frequent(self, entries: Mapping[int, HistoryEntry]) -> None:

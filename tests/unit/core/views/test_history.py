@@ -181,11 +181,16 @@ def test_short_jobs_do_not_evict_the_history_of_present_hosts(ending) -> None:
     assert len([*history]) == MAX_HISTORY_ENTRIES
 
 
-def test_a_burst_of_jobs_leaves_room_for_present_hosts() -> None:
+@pytest.mark.parametrize(("ending", "every_s"), [("left", 0), ("retired", 0), ("timeout", 5)])
+def test_a_burst_of_jobs_leaves_room_for_present_hosts(ending, every_s) -> None:
     history, _ = make_history()
     log_events(history, A, 7)
-    run_jobs(history, 600, "left", every_s=0)
-    assert len(history.entries_for(A)) == 7
+    log_events(history, OWN, 50)
+    for port in range(40):
+        log_events(history, Address("10.0.0.3", port + 1), 4)
+    present = [*history]
+    run_jobs(history, 600, ending, every_s=every_s)
+    assert [*history][: len(present)] == present
 
 
 def test_a_dead_host_keeps_its_story_longer_than_earlier_jobs_and_its_death_longer_than_later_ones() -> None:
