@@ -277,6 +277,7 @@ class History:
             self._healthy_since[new.member] = new.at
         if new.kind in _DEPARTED_KINDS or new.displaced_as is not None:
             self._departed.add(new.host_id)
+            self._log.renew_member(new.host_id)  # among hosts with equally many entries, the oldest loses one
         elif new.kind not in _REPUTATION_KINDS:
             self._departed.discard(new.host_id)
         self._log.append(new.host_id, new)

@@ -52,6 +52,11 @@ class MemberLog(Generic[_Key, _Entry]):
         if entries:
             self._by_member[target] = dict(sorted(entries.items()))
 
+    def renew_member(self, member: _Key) -> None:
+        """Make a member the last of `by_member`, if it has any entries."""
+        if member in self._by_member:
+            self._by_member[member] = self._by_member.pop(member)
+
     def remove(self, member: _Key, entry_id: int) -> None:
         """Remove one entry."""
         del self._entries[entry_id]

@@ -217,6 +217,17 @@ def test_a_large_cluster_remembers_the_loss_of_a_zone(ending, count, later_s) ->
     assert {history.entries_for(host)[-1].kind for host in zone} == {ending}
 
 
+def test_a_large_cluster_remembers_the_death_of_its_oldest_member() -> None:
+    history, _ = make_history()
+    first, *others = (Address("10.0.0.3", port + 1) for port in range(MAX_HISTORY_ENTRIES + 100))
+    for host in (first, *others[:-100]):
+        history.handle_event(changes.joined(host, started=int(BEGAN)), BEGAN)
+    history.handle_event(changes.departed(first, "timeout"), BEGAN)
+    for host in others[-100:]:
+        history.handle_event(changes.joined(host, started=int(BEGAN)), BEGAN)
+    assert [each.kind for each in history.entries_for(first)] == ["dead"]
+
+
 def test_history_survives_a_restart() -> None:
     before, _ = make_history()
     before.handle_event(changes.returned(A, 190.0), BEGAN)
