@@ -296,7 +296,7 @@ class History:
             self._remove(entry.host_id, entry_id)
 
     def _find_oldest_departed(self, now: float) -> Mapping[int, HistoryEntry] | None:
-        """Return the entries of the host that departed first, among those that must give way to members.
+        """Return what may be cut of the host that departed first, among those that give way to members.
 
         Three hundred short jobs must not erase what has happened to a database. But if departed hosts always
         went first, a large cluster would forget each loss at once. So the latest ones are spared, and more of
@@ -305,7 +305,7 @@ class History:
         oldest = None
         total = deaths = 0
         for rank, entries in enumerate(sorted(map(self._log.entries_for, self._departed), key=max)[::-1]):
-            last = entries[max(entries)]
+            last = entries[_find_departure(entries)]
             total += len(entries)
             deaths += last.kind == "dead"
             is_recent = last.at > now - _RECENT_S and total <= _RECENT_ENTRIES_MAX
@@ -313,6 +313,9 @@ class History:
                 keeps_death = last.kind == "dead" and (deaths <= _LATEST_DEATHS or last.at > now - _OUTAGE_S)
                 if len(entries) > 1 or not keeps_death:
                     oldest = entries
+        if oldest is not None and len(oldest) > 1:
+            departure = _find_departure(oldest)
+            return {entry_id: entry for entry_id, entry in oldest.items() if entry_id != departure}
         return oldest
 
     def _drop_most_frequent(self, entries: Mapping[int, HistoryEntry]) -> None:
@@ -325,6 +328,14 @@ class History:
         self._log.remove(host, entry_id)
         if host not in self._log.by_member:
             self._departed.discard(host)
+
+
+def _find_departure(entries: Mapping[int, HistoryEntry]) -> int:
+    """Return the id of the entry that says how a former member went. "Is flapping" may follow a death."""
+    for entry_id in sorted(entries, reverse=True):
+        if entries[entry_id].kind not in _REPUTATION_KINDS:
+            return entry_id
+    return max(entries)
 
 
 def _failure_signature(each: HistoryEntry) -> tuple[object, ...]:

@@ -228,6 +228,16 @@ def test_a_large_cluster_remembers_the_death_of_its_oldest_member() -> None:
     assert [each.kind for each in history.entries_for(first)] == ["dead"]
 
 
+def test_the_death_of_a_flapping_host_outlasts_later_jobs() -> None:
+    history, _ = make_history()
+    history.handle_event(changes.departed(A, "refused"), BEGAN)
+    history.handle_event(changes.returned(A, 5.0), BEGAN + 5)
+    history.handle_event(changes.departed(A, "refused"), BEGAN + 10)
+    history.handle_event(ev.MemberFlapping(A, 3), BEGAN + 10)
+    run_jobs(history, 300, "left", began=BEGAN + 20)
+    assert [(each.kind, each.at) for each in history.entries_for(A)] == [("dead", BEGAN + 10)]
+
+
 def test_history_survives_a_restart() -> None:
     before, _ = make_history()
     before.handle_event(changes.returned(A, 190.0), BEGAN)
