@@ -6,11 +6,11 @@ simulator run this class, because an attack can be switched on at any time.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from random import Random
 
 from gossip.core.adversary.controller import Adversary
-from gossip.core.effects import Instant, ListenOnAliases, Output, ReplyStep, SendLines
+from gossip.core.effects import CloseStream, Instant, ListenOnAliases, Output, ReplyStep, SendLines
 from gossip.core.node import Node
 from gossip.core.settings import Settings
 from gossip.core.snapshot import Snapshot
@@ -44,6 +44,41 @@ class AdversarialNode(Node):
         if self.adversary.aliases:
             out.effects.append(ListenOnAliases(self.adversary.aliases))
         return out
+
+    def set_strategy(self, strategy: str | None, now: Instant) -> Output:
+        """Switch attacks as `Adversary.set_strategy` does, and close all streams if the attack has none."""
+        out = self.adversary.set_strategy(strategy)
+        if not self.adversary.has_streams:
+            for stream_id in [*self._streams]:
+                self._broadcaster.close_stream(stream_id, out, now)
+        return out
+
+    def handle_inbound_stream(
+        self,
+        stream_id: int,
+        host: str,
+        request: bytes,
+        now: Instant,
+        certificate_ips: frozenset[str] | None = None,
+    ) -> Output:
+        """Handle the stream as usual, or close it unanswered if the attack has no streams."""
+        if not self.adversary.has_streams:
+            return Output([CloseStream(stream_id)])
+        return super().handle_inbound_stream(stream_id, host, request, now, certificate_ips)
+
+    def handle_outbound_stream(self, stream_id: int, peer: Address, now: Instant) -> Output:
+        """Handle the stream as usual, or close it unused if the attack has no streams."""
+        if not self.adversary.has_streams:
+            self._streams.cancel_dial(peer, now.mono)
+            return self._finish(Output([CloseStream(stream_id)]), now)
+        return super().handle_outbound_stream(stream_id, peer, now)
+
+    def _dial(self, peers: Sequence[Address], out: Output, now: Instant) -> None:
+        if self.adversary.has_streams:
+            super()._dial(peers, out, now)
+        else:
+            for peer in peers:
+                self._streams.cancel_dial(peer, now.mono)
 
     def _begin_round(self, out: Output, now: Instant) -> None:
         """Run an honest round, then dial the target of an eclipse and send the attack's lies."""

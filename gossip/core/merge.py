@@ -34,7 +34,7 @@ from gossip.core.user_messages import EVENT_PREFIX, UserMessage, UserMessages
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.legacy_table import DecodedReply
-from gossip.core.wire.messages import parse_binding_report, parse_suspect
+from gossip.core.wire.messages import parse_audit, parse_binding_report, parse_suspect
 from gossip.core.wire.record import RECORD_PREFIX, Record, parse_record
 
 
@@ -93,7 +93,7 @@ class RecordMerger:
         return True
 
     def handle_inbound_contact(self, client: Address, now: Instant) -> list[ev.Event]:
-        """Queue a probe of a node that opened a stream from its own IP, unless it is banned."""
+        """Queue a probe of a node that opened a stream from its own IP, unless it is blocked."""
         membership = self._membership
         tombstone = membership.tombstones.get(client)
         if tombstone is None:
@@ -102,7 +102,10 @@ class RecordMerger:
             if client in self._table:  # it stays a member, while another node may have its address
                 return [ev.CandidateDiscovered(client, "caller")]
             return membership.handle_report(client, "caller", now)
-        if not tombstone.is_banned:
+        if tombstone.state is MemberState.BANNED:  # it may have stopped lying
+            due = max(now.mono, tombstone.early_retry_from)
+            membership.queue_probe(PendingProbe(client, None, ProbeReason.RETRY, due))
+        elif tombstone.state is not MemberState.BLOCKED:
             # With a record, the probe needs no legacy budget, for which thousands of retries may be waiting.
             # That budget still limits a client that keeps dialling.
             record = tombstone.record if now.mono >= tombstone.early_retry_from else None
@@ -150,8 +153,8 @@ class RecordMerger:
     ) -> None:
         """Merge the newest record per node and key, user events and suspicions. Stop at a forgery.
 
-        Suspicions, `#binding` lines and records with unknown keys cause probes, so they count only on
-        outbound streams. Otherwise an attacker could dial every node and aim them all at one address.
+        Suspicions, `#binding` and `#audit` lines and records with unknown keys cause requests, so they count
+        only on outbound streams. Otherwise an attacker could dial every node and aim them all at one address.
         """
         # Older records are not worth verifying. But a leave record has a slot of its own: if the next
         # process's record in the same read replaced it, a graceful restart would look like a crash.
@@ -166,6 +169,9 @@ class RecordMerger:
                     slot = record.address, record.key, record.is_leaving
                     if slot not in newest or record.supersedes(newest[slot]):
                         newest[slot] = record
+            elif not line.startswith(b"#"):
+                if stream.is_authenticated:  # a stream carries only protocol messages, so this is garbage
+                    self._hearsay.audits.handle_report(stream.peer, stream.peer, now.mono)
             elif line.startswith(EVENT_PREFIX) or stream.is_outbound:
                 self._merge_event_or_suspicion(line, stream.peer, merged, now)
         for record in sorted(newest.values(), key=lambda record: record.incarnation_ms):
@@ -226,15 +232,20 @@ class RecordMerger:
             return
         if record.address != own.address or self._membership.hosts.displaced.find_leaver(record):
             self.merge_relayed_record(record, source, merged, now)
-        elif record.key == own.key and record.supersedes(own) and self._local.verify(record.line, record.key):
-            # This node has lost its latest incarnation, as happens when the data directory is restored from a
-            # backup.
-            merged.records.append(self._announce_after(record.incarnation_ms, now))
+        elif record.key == own.key and record.supersedes(own):
+            if self._local.verify(record.line, record.key):
+                # This node has lost its latest incarnation, as happens when the data directory is restored
+                # from a backup.
+                merged.records.append(self._announce_after(record.incarnation_ms, now))
+            else:
+                merged.has_forgery = self._local.is_forged(record.line, record.key)
 
     def _merge_into_tombstone(
         self, record: Record, tombstone: Tombstone, source: Address, merged: Merged, now: Instant
     ) -> None:
         """Update a tombstone with a newer record, and queue a retry. A record alone never revives a node."""
+        if tombstone.state is MemberState.BANNED and not record.is_leaving:  # `source` may have readmitted it
+            self._hearsay.queue_probe(record, source, ProbeReason.RETRY, now, tombstone.reported_retry_from)
         if tombstone.is_banned or (record.is_leaving and tombstone.record and tombstone.record.is_leaving):
             return
         if tombstone.record is not None and tombstone.record.key == record.key:
@@ -295,8 +306,11 @@ class RecordMerger:
         return []
 
     def _merge_event_or_suspicion(self, line: bytes, source: Address, merged: Merged, now: Instant) -> None:
-        """Handle a user event, a suspicion or a `#binding` line, unless the source has sent a forgery."""
+        """Handle a user event, a suspicion or another report, unless the source has sent a forgery."""
         if merged.has_forgery:
+            return
+        if accused := parse_audit(line):
+            self._hearsay.audits.handle_report(accused, source, now.mono)
             return
         if report := parse_binding_report(line):
             subject, digest = report

@@ -9,6 +9,8 @@ no I/O and never blocks. The main paths are:
 - A failure: `handle_missed_heartbeat` or `handle_stream_end` opens a suspicion, and a direct probe follows.
   `handle_request_failure` triggers an indirect probe, and finally creates a tombstone, unless an ack or a
   refutation arrives first.
+- A lie: `handle_reply` gives a strike, and `_finish` reports it to the neighbours and starts the audits that
+  lead to a ban (`membership/audits.py`).
 - A join: `handle_join` pulls from the seeds, and `handle_reply` admits them and queues probes of the nodes
   that they list.
 
@@ -88,6 +90,7 @@ from gossip.core.wire.messages import (
     REFUTE,
     SUSPECT,
     asks_for_uptime,
+    encode_audit,
     parse_ack,
     parse_hello,
     parse_pull,
@@ -151,7 +154,14 @@ class Node:
         self._liveness = self._build_liveness()
         self.messages = UserMessages(live, self._local, self.membership, now, saved.messages if saved else ())
         self.anti_entropy = AntiEntropy(
-            live, self.membership, self.messages, self._streams, self._requests, self._initial_sync, rng
+            settings=live,
+            membership=self.membership,
+            messages=self.messages,
+            streams=self._streams,
+            requests=self._requests,
+            initial_sync=self._initial_sync,
+            audits=self._hearsay.audits,
+            rng=rng,
         )
         self._merger = RecordMerger(live, self.membership, self._hearsay, self._local, self.messages)
         self._convergence = ConvergenceTracker(self.table)
@@ -549,8 +559,8 @@ class Node:
         if hello is None or problem is not None:
             named = hello.client if hello is not None else None
             out = Output([CloseStream(stream_id)], [ev.ClientRefused(host, problem or "bad_hello", named)])
-            if hello is not None and problem == "bad_signature":
-                # The client may be in another cluster, which a probe will reveal.
+            if hello is not None and problem in ("bad_signature", "blacklisted"):
+                # A request will reveal whether the client is in another cluster, or has stopped lying.
                 out.events += self._merger.handle_inbound_contact(hello.client, now)
             return self._finish(out, now)
         client = hello.client
@@ -814,6 +824,7 @@ class Node:
         self._requests.launch(out, now, self.anti_entropy.build_admission_pull)
         self.anti_entropy.resume_truncated_pull(out, now)
         self.anti_entropy.seek_voucher(out, now)
+        self.anti_entropy.start_audits(out, now)
         if any(isinstance(event, ev.MemberBlacklisted | ev.MemberMissing) for event in out.events):
             # A partition event goes first, because it explains the deaths that follow.
             has_streams = self.membership.hears_a_neighbour()
@@ -822,6 +833,8 @@ class Node:
         for peer in [event.member for event in out.events if isinstance(event, removals)]:
             for stream_id in self._streams.ids_for_peer(peer) if self.membership.is_unwelcome(peer) else ():
                 self._broadcaster.close_stream(stream_id, out, now)
+        if liars := self._hearsay.audits.take_unreported():
+            self._broadcaster.broadcast(out, *map(encode_audit, liars))
         self._liveness.send_due_probes(out, now)
         is_available = self.membership.detector.is_available
         self._dial(self._streams.choose_peers_to_dial(self.table, now.mono, is_available), out, now)
@@ -838,6 +851,7 @@ class Node:
             self._broadcaster.limiter.next_due(),
             self._liveness.next_due(),
             self._renewals.next_due(),
+            self._hearsay.audits.next_due(),
             self._initial_sync.next_due(now.mono),
         )
         if due < self._wake_at:

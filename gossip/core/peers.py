@@ -267,6 +267,7 @@ class Details(Struct, frozen=True):
     relay: Address | None = None  # the peer that delivered a proof of life
     entry: Entry | None = None  # the node's own entry and record, if the evidence includes them
     record: Record | None = None
+    earlier_bans: int = 0  # the back-off of a new ban begins as if that many retries had failed
     former_host: str | None = None  # as in `MemberAdded`
     suspected_s: float | None = None  # these two as in `MemberBlacklisted`
     allowance_s: float | None = None

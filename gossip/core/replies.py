@@ -271,7 +271,8 @@ class ReplyHandler:
         if self._is_obsolete(peer, reply.request):
             return Obsolete()
         cluster = parse_cluster_name(reply.raw.data)
-        if reply.raw.data and cluster != self._settings.current.node.cluster:
+        is_garbage = not cluster and decoded.mostly_rejected  # it is no table of an unnamed cluster either
+        if reply.raw.data and cluster != self._settings.current.node.cluster and not is_garbage:
             return OtherCluster(cluster)
         record_line = find_first_record(reply.raw.data)
         if self._is_from_another_node(reply, record_line):
@@ -283,6 +284,8 @@ class ReplyHandler:
         if member is None and (entry is None or decoded.mostly_rejected):
             reason = "no_own_entry" if entry is None else "rejected_lines"
             return Invalid(reason, self._explain_rejection(reply, has_entry=entry is not None))
+        if peer in self._membership.tombstones.misbehaving and self._relays_forgery(reply):
+            return Invalid("forged_word")
         if entry is None:
             # A member's `#same` proves that it is alive. So does garbage, although that earns a strike.
             is_alive = SAME in decoded.messages or decoded.mostly_rejected or _names_itself(peer, decoded)
@@ -308,6 +311,14 @@ class ReplyHandler:
             return NotAdmitted(problem, entry, record)
         accepted = Leaving(record) if record is not None and is_leaving else Answered(entry, record)
         return self._check_binding(reply, record) or accepted
+
+    def _relays_forgery(self, reply: _Reply) -> bool:
+        """Return whether the reply has a forged record. This verifies every new record, which is slow."""
+        records = filter(None, map(parse_record, reply.decoded.messages))
+        invalid = (each for each in records if not self._local.verify(each.line, each.key))
+        return any(
+            self._local.is_forged(each.line, each.key) for each in invalid if each.address != reply.peer
+        )
 
     def _check_binding(self, reply: _Reply, record: Record | None) -> Outcome | None:
         """Return the outcome if the peer's own description contradicts the reply's certificate, or None."""
@@ -693,13 +704,16 @@ class ReplyHandler:
         reply.merged.events += self._hearsay.check_claims(reply.request.probes, entry, record, reply.now)
 
     def _merge_relayed_lines(self, reply: _Reply, *, is_accepted: bool) -> None:
-        """Merge what a member, a seed or the target of `connect` relays. Strike a member for garbage."""
+        """Merge what a member, a seed or the target of `connect` relays. Give a strike for garbage."""
         peer = reply.peer
         if is_accepted or (reply.request.purpose.is_operator_requested and self._membership.allows(peer)):
             reply.merged.is_round_pull = reply.request.purpose is RequestPurpose.ROUND
             self._merger.merge_reply_lines(peer, reply.decoded, reply.merged, reply.now)
         if reply.decoded.mostly_rejected:
-            reply.merged.events += self._hearsay.strike(peer, "rejected_lines", reply.now)
+            is_client = any(probe.reason is ProbeReason.INBOUND for probe in reply.request.probes)
+            reply.merged.events += self._hearsay.strike(
+                peer, "rejected_lines", reply.now, is_client=is_client
+            )
 
     def _observe_convergence(self, reply: _Reply) -> None:
         """Track any state change that the reply brought, and whether the peer has the latest one."""

@@ -50,7 +50,7 @@ class MemberState(StrEnum):
     REPLACED = auto()  # dead, and the same host is a member elsewhere; users see "left"
     FAILED = auto()  # it never was a member, and the operator's `join` failed; users see "dead"
     LEFT = auto()
-    BANNED = auto()  # until it answers a retry; users see "misbehaving"
+    BANNED = auto()  # until it answers a pull properly; users see "misbehaving"
     BLOCKED = auto()  # by the operator; the only tombstone that is never retried and never expires
 
 
@@ -82,7 +82,7 @@ class Evidence(StrEnum):
     LISTED = auto()  # a peer lists the address, as a member, a suspect or dead; or no witness answers
     CONNECT_FAILURE = auto()  # the operator's `join` command (`Node.connect`) fails; not a pull from a seed
     LEAVE_RECORD = auto()  # first-hand from a member, or relayed and signed with its trusted key
-    STRIKES = auto()  # it has sent too many forgeries or false reports (`membership/reputation.py`)
+    STRIKES = auto()  # too much garbage, or too many forgeries or false reports (`membership/reputation.py`)
     CONTRADICTION = auto()  # its own record contradicts its certificate (`membership/bindings.py`)
     HOST_RETURNED = auto()  # a member is the same host (`membership/succession.py`)
     ADDRESS_TAKEN = auto()  # another host replies at the address; `membership/displaced.py` keeps the old one
@@ -171,6 +171,7 @@ TRANSITIONS = (
     Transition(MEMBERS, Evidence.SUSPICION_TIMEOUT, DEAD, ev.MemberBlacklisted, Cause.DIED),
     Transition(MEMBERS | DIED, Evidence.LEAVE_RECORD, LEFT, ev.MemberBlacklisted, Cause.LEFT),
     Transition(MEMBERS, Evidence.STRIKES, BANNED, ev.MemberBlacklisted, Cause.DIED),
+    Transition({REJECTED}, Evidence.STRIKES, BANNED, ev.MemberBlacklisted),
     Transition(_UNBLOCKED - {BANNED}, Evidence.CONTRADICTION, BANNED, ev.MemberBlacklisted, Cause.DIED),
     Transition(MEMBERS | DIED | {LEFT, BANNED}, Evidence.ADDRESS_TAKEN, UNKNOWN, ev.MemberDisplaced),
     # Tombstones.

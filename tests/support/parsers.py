@@ -103,6 +103,8 @@ def _request(data: bytes) -> None:
         numbers = messages.parse_nonces(data)
         line = messages.encode_suspect(suspect, numbers)
         assert (messages.parse_suspect(line), messages.parse_nonces(line)) == (suspect, numbers)
+    if (accused := messages.parse_audit(data)) is not None:
+        assert messages.parse_audit(messages.encode_audit(accused)) == accused
     message = parse_user_message(data)
     assert message is None or message.line == data
     assert messages.parse_cluster_name(data).isprintable()

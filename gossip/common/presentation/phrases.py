@@ -14,6 +14,7 @@ REJECTION_REASONS = {  # why a peer that responded was not admitted
     "address_reused": "it has a new key and knows only members of another cluster",
     "no_own_entry": "its table has no entry for itself",
     "rejected_lines": "most of its lines are invalid; pull --raw shows them",
+    "forged_word": "it still relays forged records",
     "table_full": "this node already has gossip.max_members members",
     "too_many_on_ip": "its IP, or its /64, already has gossip.max_members_per_ip members",
     "not_allowed": "its IP is not in gossip.allow",

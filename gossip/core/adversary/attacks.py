@@ -100,6 +100,8 @@ class Attack(Struct, frozen=True):
     is_mute: bool = False  # forwards no other member's lines
     is_eclipse: bool = False  # all attackers keep a stream to the same victim
     answers_ask_honestly: bool = True  # replies to `#ask` with its true record
+    has_streams: bool = True
+    is_caught: bool = False  # every honest node must blacklist the attacker; the simulator checks this
 
 
 STRATEGIES: dict[str, Attack] = {}
@@ -114,6 +116,8 @@ def register_attack(
     is_mute: bool = False,
     is_eclipse: bool = False,
     answers_ask_honestly: bool = True,
+    has_streams: bool = True,
+    is_caught: bool = False,
 ) -> Callable[[ReplyBuilder], ReplyBuilder]:
     """Return a decorator that adds a reply builder to `STRATEGIES`. See `Attack` for the options."""
 
@@ -126,6 +130,8 @@ def register_attack(
             is_mute=is_mute,
             is_eclipse=is_eclipse,
             answers_ask_honestly=answers_ask_honestly,
+            has_streams=has_streams,
+            is_caught=is_caught,
         )
         return build_reply
 
@@ -153,10 +159,15 @@ def register_forgery(
 # Malformed, oversized and slow replies.
 
 
-@register_attack("garbage", "reply with Pygossip's garbage text instead of a table")
+_GARBAGE = b"Gossiping something adversarial:)\n"
+
+
+@register_attack(
+    "garbage", "reply with Pygossip's garbage text instead of a table", lambda _: _GARBAGE, is_caught=True
+)
 def garbage(context: AttackContext) -> Iterator[ReplyStep]:
-    """Reply with Pygossip's fixed sentence instead of a table."""
-    yield b"Gossiping something adversarial:)\n"
+    """Reply with Pygossip's fixed sentence instead of a table. The node gossips it on its streams too."""
+    yield _GARBAGE
 
 
 @register_attack("truncate", "end the table in the middle of a line")
@@ -187,7 +198,14 @@ def drip(context: AttackContext) -> Iterator[ReplyStep]:
         yield context.table[at : at + 1]
 
 
-@register_attack("silent", "accept connections and never reply", answers_ask_honestly=False)
+# With streams, the node would keep proving that it is alive, like an honest one behind a firewall.
+@register_attack(
+    "silent",
+    "accept connections and never reply",
+    answers_ask_honestly=False,
+    has_streams=False,
+    is_caught=True,
+)
 def silent(context: AttackContext) -> Iterator[ReplyStep]:
     """Keep the connection open and never send anything."""
     while True:
@@ -304,7 +322,9 @@ def _tamper_with_records(context: AttackContext) -> bytes:
     return b"".join(lines)
 
 
-@register_attack("counterfeit", "alter the states in others' signed records", _tamper_with_records)
+@register_attack(
+    "counterfeit", "alter the states in others' signed records", _tamper_with_records, is_caught=True
+)
 def counterfeit(context: AttackContext) -> Iterator[ReplyStep]:
     """Reply with the table, followed by tampered records of other members."""
     yield context.build_table(context.others) + _tamper_with_records(context)

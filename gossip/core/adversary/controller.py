@@ -129,6 +129,11 @@ class Adversary:
         victim = Address.parse(self._settings.current.adversary.victim)
         return victim if victim in members else min(members)
 
+    @property
+    def has_streams(self) -> bool:
+        """Whether the node dials and accepts streams."""
+        return self._attack is None or self._attack.has_streams
+
     def may_send(self, line: bytes) -> bool:
         """Return whether to broadcast a line. A mute attack sends only its own record."""
         is_mute = self._attack is not None and self._attack.is_mute

@@ -13,19 +13,24 @@ Only outbound streams are used, because an attacker chooses whom it dials. A rou
 - every fourth round, so that every member gets its turn;
 - after an unanswered comparison, because older versions do not reply;
 - while any member is not known to be native, because its updates arrive only by request.
+
+A member that may be lying gets further pulls (`membership/audits.py`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import zip_longest
+from itertools import islice, zip_longest
 from random import Random
+
+from msgspec.structs import replace
 
 from gossip.core.dissemination.initial_sync import InitialSync
 from gossip.core.dissemination.requests import OpenRequest, RequestScheduler
 from gossip.core.dissemination.streams import Stream, StreamOverlay
 from gossip.core.effects import BufferedReply, Instant, Output, ReplyStep, SendLines, SendRequest
 from gossip.core.events import Event, RequestPurpose
+from gossip.core.membership.audits import Audits
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
 from gossip.core.membership.table import bucket_of
@@ -40,6 +45,7 @@ from gossip.core.wire.messages import (
     PULL,
     SAME,
     Digest,
+    encode_audit,
     encode_pull,
     encode_suspect,
     parse_pull,
@@ -64,6 +70,7 @@ class AntiEntropy:
         streams: StreamOverlay,
         requests: RequestScheduler,
         initial_sync: InitialSync,
+        audits: Audits,
         rng: Random,
     ) -> None:
         self._settings = settings
@@ -73,8 +80,10 @@ class AntiEntropy:
         self._streams = streams
         self._requests = requests
         self._initial_sync = initial_sync
+        self._audits = audits
         self._rng = rng
-        self._pending: set[int] = set()  # streams on which a `#compared` is due
+        # The streams on which a `#compared` is due, with the purpose of the pull that may follow.
+        self._pending: dict[int, RequestPurpose] = {}
         self._unresponsive: set[int] = set()  # streams on which none came
         self._capable_peers: set[Address] = set()  # peers that have sent one before
         # A peer whose reply was not read in full, and the size of the table after that reply.
@@ -96,12 +105,16 @@ class AntiEntropy:
         return encode_pull(digests, self._messages.bucket_digests(now))
 
     def build_admission_pull(self, peer: Address, probes: list[PendingProbe], now: Instant) -> bytes | None:
-        """Return the `#pull` line that verifies a stream's client, or None for a member or any other node.
+        """Return the `#pull` line that verifies a stream's client or a banned node, or None for any other.
 
         The client may be the only link to another group, whose records do not count on an inbound stream. A
         pull in place of the probe fetches them without a further handshake. The stream may be closed
         already, because a seed often has no room for it.
+
+        A liar may answer probes honestly, so a banned node must answer the request in which it has lied.
         """
+        if peer in self._membership.tombstones.misbehaving:
+            return self.build_pull(now)
         has_dialled = any(probe.reason is ProbeReason.INBOUND for probe in probes)
         is_client = has_dialled or self._streams.inbound_since(peer) is not None
         return self.build_pull(now) if is_client and peer not in self._table else None
@@ -119,7 +132,7 @@ class AntiEntropy:
     def begin_round(self, out: Output, now: Instant) -> None:
         """Compare digests on a stream, or pull from the next member."""
         if (stream_id := self._choose_stream()) is not None:
-            self._compare(stream_id, out, now)
+            self._compare(stream_id, RequestPurpose.ROUND, out, now)
         elif self._membership.detector.congestion.try_pull():
             peer = self._membership.pull_order.select(self._table.members, self._may_pull)
             if peer is not None:
@@ -128,7 +141,7 @@ class AntiEntropy:
     def synchronise(self, stream_id: int, peer: Address, out: Output, now: Instant) -> None:
         """Fetch what this node missed before its new outbound stream to `peer` was open."""
         if peer in self._capable_peers:
-            self._compare(stream_id, out, now)
+            self._compare(stream_id, RequestPurpose.PROBE, out, now)
         elif self._requests.may_open(peer):
             pull = self.build_pull(now)
             out.effects.append(self._requests.open(peer, RequestPurpose.PROBE, now, pull))
@@ -140,13 +153,13 @@ class AntiEntropy:
         """
         if stream_id not in self._pending:
             return False
-        self._pending.remove(stream_id)
+        purpose = self._pending.pop(stream_id)
         self._capable_peers.add(peer)
         if line.removeprefix(COMPARED).split(b" ")[0] == _COMPARED_SAME:
             self._initial_sync.observe_same_table(peer)
             return True
         if self._may_pull(peer) and self._membership.detector.congestion.try_pull():
-            out.effects.append(self._pull(peer, now))
+            out.effects.append(self._pull(peer, now, purpose))
         return False
 
     def handle_reply(
@@ -182,20 +195,30 @@ class AntiEntropy:
         for peer in filter(self._may_pull, self._initial_sync.take_due_pulls(now.mono)):
             out.effects.append(self._requests.open(peer, RequestPurpose.PROBE, now, self.build_pull(now)))
 
-    def _pull(self, peer: Address, now: Instant) -> SendRequest:
+    def start_audits(self, out: Output, now: Instant) -> None:
+        """Pull from the members whose audit is due. An audit waits while either node is busy."""
+        for peer in self._audits.take_due(now.mono):
+            if self._may_pull(peer) and not self._requests.is_held_back(now.mono):
+                out.effects.append(replace(self._pull(peer, now, RequestPurpose.PROBE), needs_table=True))
+            elif self._membership.detector.is_reachable(peer):
+                self._audits.schedule(peer, now.mono)
+
+    def _pull(
+        self, peer: Address, now: Instant, purpose: RequestPurpose = RequestPurpose.ROUND
+    ) -> SendRequest:
         """Open a pull: by digests from a native peer, or the whole table from any other."""
         if peer not in self._table.native_peers:
-            return self._requests.open(peer, RequestPurpose.ROUND, now)
+            return self._requests.open(peer, purpose, now)
         timeout_s = self._membership.detector.timeouts.pull_timeout_s(peer, now.mono)
-        return self._requests.open(peer, RequestPurpose.ROUND, now, self.build_pull(now), timeout_s)
+        return self._requests.open(peer, purpose, now, self.build_pull(now), timeout_s)
 
     def _may_pull(self, peer: Address) -> bool:
         """Return whether `peer` is reachable and not overloaded, and a request to it may be opened."""
         return self._membership.detector.is_available(peer) and self._requests.may_open(peer)
 
-    def _compare(self, stream_id: int, out: Output, now: Instant) -> None:
+    def _compare(self, stream_id: int, purpose: RequestPurpose, out: Output, now: Instant) -> None:
         """Send this node's digests on a stream, and expect a `#compared`."""
-        self._pending.add(stream_id)
+        self._pending[stream_id] = purpose
         out.effects.append(SendLines(stream_id, self.build_pull(now) + b"\n"))
 
     def _choose_stream(self) -> int | None:
@@ -211,8 +234,8 @@ class AntiEntropy:
 
     def _expire_comparisons(self) -> bool:
         """Give up on the streams and peers that owe a `#compared`. Return whether there were any."""
-        unanswered = self._pending
-        self._pending = set()
+        unanswered = set(self._pending)
+        self._pending.clear()
         self._unresponsive = (self._unresponsive | unanswered) & set(self._streams)
         silent_peers = {stream.peer for stream in map(self._streams.get, unanswered) if stream is not None}
         self._capable_peers &= self._table.native_peers - silent_peers
@@ -234,7 +257,7 @@ class AntiEntropy:
         """Return `#same`, or this node's record, the differing buckets, recent suspects and user events.
 
         Digests do not cover tombstones. So recent deaths are sent as suspicions, which make a peer that
-        missed one probe the node itself, and recent leave records are sent too. The reply ends with
+        missed one probe the node itself. Recent bans and leave records are sent too. The reply ends with
         `last_line`.
         """
         table = self._table
@@ -252,6 +275,8 @@ class AntiEntropy:
         pieces = [table.encode_local_record(), *table.encode_buckets(differing)]
         pieces += [record.line + b"\n" for record in leave_records if bucket_of(record.address) in differing]
         pieces += [encode_suspect(suspect) + b"\n" for suspect in suspects]
+        banned = islice(reversed(membership.tombstones.misbehaving), MAX_SUSPECTS_PER_REPLY)
+        pieces += [encode_audit(each) + b"\n" for each in banned if bucket_of(each) in differing]
         pieces += [*events, last_line]
         # A slow client holds a long reply for a while, so long replies share the cached buckets.
         return b"".join(pieces) if sum(map(len, pieces)) <= _MAX_JOINED_REPLY_BYTES else BufferedReply(pieces)

@@ -5,7 +5,8 @@ to delay real candidates behind invented ones, or to waste its time. The defence
 
 - fair queuing gives every reporting peer an equal share (`probe_queue.py`);
 - a network whose candidates do not exist is probed ever more rarely (`candidates.py`);
-- a peer whose hints are false is ignored, and a forged record earns a strike (`reputation.py`).
+- a peer whose hints are false is ignored, and a forged record earns a strike (`reputation.py`);
+- a strike is followed up until the peer is banned or behaves (`audits.py`).
 """
 
 from __future__ import annotations
@@ -20,11 +21,12 @@ from gossip.core import legacy
 from gossip.core.backoff import next_backoff_s
 from gossip.core.effects import Instant
 from gossip.core.membership import bindings
+from gossip.core.membership.audits import Audits
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import LocalNode
 from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
 from gossip.core.membership.reputation import Reputation
-from gossip.core.peers import Member
+from gossip.core.peers import Details, Member
 from gossip.core.settings import LiveSettings
 from gossip.core.states import Evidence, MemberState, PeerProtocol
 from gossip.core.wire.address import Address
@@ -46,6 +48,7 @@ class HearsayVerifier:
         self._probing_by_network: Counter[str] = Counter()
         self.queue = membership.probe_queue
         self.reputation = Reputation(settings)
+        self.audits = Audits(settings, membership.table, rng)
 
     # Incoming reports.
 
@@ -116,7 +119,8 @@ class HearsayVerifier:
                 self._membership.queue_probe(probe)
 
     def expire(self, now: Instant) -> None:
-        """Expire old state here and in the reputation table."""
+        """Expire old state here, in the reputation table and among the audits."""
+        self.audits.expire(now.mono)
         for peer in self.reputation.expire(now.mono):
             self._membership.changes.mark(peer)
         self._probing_by_network = +self._probing_by_network  # drops zero counts
@@ -248,13 +252,22 @@ class HearsayVerifier:
                     events += self.strike(source, "false_hints", now)
         return events
 
-    def strike(self, peer: Address, reason: ev.StrikeReason, now: Instant) -> list[ev.Event]:
-        """Give a member a strike, and ban it at `blacklist.strikes_to_blacklist`. Ignore non-members."""
-        if peer not in self._membership.table:
+    def strike(
+        self, peer: Address, reason: ev.StrikeReason, now: Instant, *, is_client: bool = False
+    ) -> list[ev.Event]:
+        """Give a member a strike, and ban it at `blacklist.strikes_to_blacklist`.
+
+        A candidate gets strikes only if it `is_client`: it has dialled this node, and so claims to be a node.
+        Any other address may be an innocent program that a peer has named.
+        """
+        is_applicant = is_client and self._membership.lookup(peer) is None
+        if peer not in self._membership.table and not is_applicant:
             return []
+        if reason != "false_hints":  # an honest member can be made to relay those, so they are not pursued
+            self.audits.handle_strike(peer, now.mono)
         strikes = self.reputation.strike(peer, now.mono)
         events: list[ev.Event] = [ev.StrikeGiven(peer, reason, strikes)]
         if strikes >= self._settings.current.blacklist.strikes_to_blacklist:
-            self.reputation.clear(peer)
-            events += self._membership.change_state(peer, Evidence.STRIKES, now)
+            details = Details(earlier_bans=self.reputation.note_ban(peer, now.mono))
+            events += self._membership.change_state(peer, Evidence.STRIKES, now, details)
         return events

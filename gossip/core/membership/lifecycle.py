@@ -203,6 +203,7 @@ class Membership:
             since=now.mono,
             entry=entry,
             record=record,
+            retries=details.earlier_bans,
         )
         if isinstance(before, Member | Tombstone):
             tombstone.inherit(before)
@@ -212,6 +213,8 @@ class Membership:
         tombstone.last_probe_at = now.mono
         tombstone.record_at_removal = record
         self.tombstones.schedule_retry(tombstone, now.mono, self._cycle_s)
+        if state is MemberState.BANNED:  # nothing brings its first retry forward
+            tombstone.early_retry_from = tombstone.reported_retry_from = tombstone.retry_at
         events = self.hosts.follow_up_removal(tombstone, now)
         tombstone.is_flap = is_flap
         return events + self._count_flap(address, now) if is_flap else events
@@ -563,15 +566,11 @@ class Membership:
         """
         if not self.allows(client):
             return "not_allowed"
-        if self.tombstones.is_banned(client):
-            return "blacklisted"
         if client.host != host and not self._settings.current.gossip.trust_advertised:
             return "forged_address"
-        return (
-            "not_in_certificate"
-            if certificate_ips is not None and client.host not in certificate_ips
-            else None
-        )
+        if certificate_ips is not None and client.host not in certificate_ips:
+            return "not_in_certificate"
+        return "blacklisted" if self.tombstones.is_banned(client) else None
 
     # Helpers.
 

@@ -3,9 +3,14 @@
 A hint is an unverified report about a member. One disproved hint only mutes its source on that subject,
 because an honest peer can pass on a false hint. Disproved hints about three subjects earn a strike, and mute
 all of the peer's hints for `attention.distrust_s`. `hearsay.py` bans a peer with too many strikes.
+
+Bans are remembered too. Otherwise a member that behaves during its retries, and lies in between, would return
+every ten seconds.
 """
 
 from __future__ import annotations
+
+from math import inf
 
 from msgspec import Struct
 
@@ -24,6 +29,8 @@ class _Conduct(Struct):
     unconfirmed_hints: dict[Address, float] = {}  # records whose key the subject did not confirm
     distrusted_until: float = 0.0
     contradicted_until: float = 0.0
+    bans: int = 0
+    banned_at: float = -inf
 
 
 class Reputation:
@@ -86,20 +93,25 @@ class Reputation:
         strikes = len(self._active_strikes(conduct.strikes, mono))
         return strikes, conduct.distrusted_until - mono if conduct.distrusted_until > mono else None
 
-    def clear(self, peer: Address) -> None:
-        """Forget all offences of `peer`."""
-        self._conduct.pop(peer, None)
+    def note_ban(self, peer: Address, mono: float) -> int:
+        """Replace all offences of `peer` by a ban. Return the number of its earlier bans that still count."""
+        earlier = self._conduct_of(peer).bans
+        self._conduct[peer] = _Conduct(bans=earlier + 1, banned_at=mono)
+        return earlier
 
     def expire(self, mono: float) -> set[Address]:
         """Drop expired offences. Return the peers whose penalties have begun or ended since the last call."""
         since = mono - self._distrust_s
+        blacklist = self._settings.current.blacklist
         for peer, conduct in list(self._conduct.items()):
+            if mono > conduct.banned_at + blacklist.blacklist_max_s + blacklist.strike_decay_s:
+                conduct.bans = 0
             conduct.strikes = self._active_strikes(conduct.strikes, mono)
             conduct.false_hints = {subject: at for subject, at in conduct.false_hints.items() if at > since}
             conduct.unconfirmed_hints = {
                 subject: at for subject, at in conduct.unconfirmed_hints.items() if at > since
             }
-            has_history = conduct.strikes or conduct.false_hints or conduct.unconfirmed_hints
+            has_history = conduct.bans or conduct.strikes or conduct.false_hints or conduct.unconfirmed_hints
             if not has_history and max(conduct.distrusted_until, conduct.contradicted_until) <= mono:
                 del self._conduct[peer]
         before = self._penalised

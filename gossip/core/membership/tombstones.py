@@ -7,6 +7,9 @@ so it is retried at a steady rate: about three times per tick by the whole clust
 node retries about one per second, and the most recently lost get half of those retries. All other nodes are
 retried with exponential back-off, except those that the operator blocked, which are never retried.
 
+A *banned* member serves its first back-off in full. After that, its own dials and peers' reports bring a
+retry forward. So a member that has lied for an hour is still readmitted soon after it stops.
+
 Autoscaling leaves thousands of tombstones of members that left for good. Once their back-off has reached its
 limit, they share one retry per `blacklist_base_s`. A member that returns contacts the cluster itself.
 
@@ -62,6 +65,7 @@ class Tombstones:
         self._rng = rng
         self._by_address: dict[Address, Tombstone] = {}
         self._lost: dict[Address, Tombstone] = {}  # oldest first
+        self.misbehaving: dict[Address, None] = {}  # the addresses that are BANNED, oldest first
         self._lost_by_network: dict[str, dict[Address, None]] = {}
         # The number of members lost in each second, the latest last.
         self._losses_by_second: Counter[int] = Counter()
@@ -118,6 +122,8 @@ class Tombstones:
         self._by_address[tombstone.address] = tombstone
         if tombstone.retry_at < inf:
             self._set_retry_time(tombstone, tombstone.retry_at)
+        if tombstone.state is MemberState.BANNED:
+            self.misbehaving[tombstone.address] = None
         if tombstone.is_lost:
             self._lost[tombstone.address] = tombstone
             self._lost_by_network.setdefault(tombstone.address.network, {})[tombstone.address] = None
@@ -127,6 +133,7 @@ class Tombstones:
         """Remove the tombstone of `address`, which must have one."""
         tombstone = self._by_address.pop(address)
         self._due.pop(address, None)
+        self.misbehaving.pop(address, None)
         if self._lost.pop(address, None) is not None:
             on_network = self._lost_by_network[address.network]
             del on_network[address]

@@ -123,11 +123,13 @@ def inspect_table(
     first_record = find_first_record(pulled.data)
     if first_record is not None and first_record.split(b" ")[1] != str(peer).encode("ascii"):
         first_hand = None  # another node sent the table
+    theirs = parse_cluster_name(pulled.data)
+    is_garbage = 2 * faults > len(lines) - bool(theirs)
     rejection = ""
-    if parse_cluster_name(pulled.data) != cluster:
+    if theirs != cluster and (theirs or not is_garbage):
         rejection = "cluster_mismatch"
     elif first_hand is None:
         rejection = "no_own_entry"
-    elif 2 * faults > len(lines):
+    elif is_garbage:
         rejection = "rejected_lines"
     return TableInspection(tuple(verdicts), first_hand, rejection)

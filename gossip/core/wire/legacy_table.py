@@ -17,6 +17,7 @@ from msgspec import Struct
 
 from gossip.core.wire.address import Address, try_parse_address
 from gossip.core.wire.entry import Entry
+from gossip.core.wire.messages import CLUSTER
 from gossip.core.wire.reply import TRUNCATING_ENDS, RawReply
 
 _LINE = re.compile(rb"([\x21-\x2b\x2d-\x7e]+),(0|[1-9][0-9]{0,11}),([0-9])")
@@ -55,6 +56,7 @@ class DecodedReply(Struct):
     """A reply, sorted into new entries, new protocol messages and rejected lines."""
 
     lines: int = 0  # the number of lines read
+    has_header: bool = False  # the first of them names a cluster
     entries: list[Entry] = []  # new to this node, in the reply's order
     messages: list[bytes] = []  # the new lines that begin with `#`, unparsed
     seen: Set[bytes] = frozenset()  # every line of the reply, known or new
@@ -64,9 +66,9 @@ class DecodedReply(Struct):
 
     @property
     def mostly_rejected(self) -> bool:
-        """Whether more than half of the lines were rejected through the peer's fault."""
+        """Whether more than half of the lines, apart from a header, are invalid through the peer's fault."""
         faults = sum(count for reason, count in self.rejected.items() if reason not in BLAMELESS_REASONS)
-        return 2 * faults > self.lines
+        return 2 * faults > self.lines - self.has_header
 
     def reject(self, reason: RejectReason, line: bytes) -> None:
         """Count a rejected line. The first becomes the sample."""
@@ -110,7 +112,8 @@ def decode_reply(
     if max_new is not None and len(new) > max_new:
         peer_prefix = f"{peer},".encode("ascii")
         new[max_new:] = [line for line in new[max_new:] if line.startswith(peer_prefix)][:1]
-    decoded = DecodedReply(lines=old + len(new), seen=seen, messages=messages)
+    has_header = bool(lines) and lines[0].startswith(CLUSTER)
+    decoded = DecodedReply(lines=old + len(new), has_header=has_header, seen=seen, messages=messages)
     for line in new:
         entry = parse_entry(line, rules)
         if isinstance(entry, Entry):

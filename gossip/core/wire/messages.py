@@ -14,6 +14,7 @@ A *request* is one line on a short TCP connection. A *stream* stays open and car
     #alive ADDRESS TIME NONCES SIG    ack
     #refute ADDRESS RUN MS KEY SIG    a suspect's proof of life for all nodes
     #binding ADDRESS DIGEST           the sender has seen a member's certificate change, or be contradicted
+    #audit ADDRESS                    the sender has caught a member lying; also in the reply to #pull
     #pull, #compared same|other       anti-entropy without a new connection
     #end                              the sender has replaced this stream
 
@@ -76,10 +77,12 @@ ALIVE: Final = b"#alive "
 SUSPECT: Final = b"#suspect "
 REFUTE: Final = b"#refute "
 BINDING: Final = b"#binding "
+AUDIT: Final = b"#audit "
 PULL: Final = b"#pull "
 COMPARED: Final = b"#compared "
 END: Final = b"#end"  # the last line on a stream that is closed only because another replaces it
-_STREAM, _CLUSTER = b"#stream ", b"#cluster "
+CLUSTER: Final = b"#cluster "
+_STREAM = b"#stream "
 _NAME_MAX = 64
 _FIRST_LINE_BYTES = 256  # how much of a reply is searched for the cluster header
 _NAME = re.compile(rf"[A-Za-z0-9._-]{{1,{_NAME_MAX}}}", re.ASCII)
@@ -197,8 +200,20 @@ def _nonce_field(nonces: Sequence[bytes]) -> tuple[bytes, ...]:
 
 def parse_suspect(line: bytes) -> Address | None:
     """Return the address in a `#suspect` line, or None for any other line."""
-    if not line.startswith(SUSPECT):
-        return None
+    return _parse_subject(line) if line.startswith(SUSPECT) else None
+
+
+def encode_audit(member: Address) -> bytes:
+    """Build the line that asks peers to pull from `member`, and see for themselves that it lies."""
+    return AUDIT + str(member).encode("ascii")
+
+
+def parse_audit(line: bytes) -> Address | None:
+    """Return the address in an `#audit` line, or None for any other line."""
+    return _parse_subject(line) if line.startswith(AUDIT) else None
+
+
+def _parse_subject(line: bytes) -> Address | None:
     return try_parse_address(line.split(b" ")[1].decode("ascii", "replace"))
 
 
@@ -310,13 +325,13 @@ def parse_refutation(line: bytes) -> Refutation | None:
 
 def encode_cluster_header(name: str) -> bytes:
     """Return the `#cluster` line, with its newline, or b"" for a cluster without a name."""
-    return _CLUSTER + name.encode("ascii") + b"\n" if name else b""
+    return CLUSTER + name.encode("ascii") + b"\n" if name else b""
 
 
 def parse_cluster_name(reply: bytes) -> str:
     """Return the cluster that a reply's first line names, made safe to print, or "" for none."""
     first = reply[:_FIRST_LINE_BYTES].partition(b"\n")[0].rstrip(b"\r")
-    if not first.startswith(_CLUSTER):
+    if not first.startswith(CLUSTER):
         return ""
     name = first.split(b" ")[1][: 2 * _NAME_MAX]
     return printable(name.decode("ascii", "backslashreplace"), _NAME_MAX + 3)

@@ -24,7 +24,15 @@ from gossip.core.membership.table import MemberTable
 from gossip.core.snapshot import Snapshot
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.messages import END, SAME, parse_ack, parse_pull, parse_refutation, parse_suspect
+from gossip.core.wire.messages import (
+    END,
+    SAME,
+    parse_ack,
+    parse_audit,
+    parse_pull,
+    parse_refutation,
+    parse_suspect,
+)
 from gossip.core.wire.record import Record, parse_record
 from gossip.core.wire.reply import RawReply, ReplyEnd, RequestFailure
 from gossip.core.wire.signing import verify_line
@@ -180,7 +188,7 @@ class NodeMachine(RuleBasedStateMachine):
             keys = {self.world.node.local_record.key} if sign.address == OWN else self.shown[sign.address]
             assert any(verify_line(line, key, "", ED) for key in keys)
         elif record is None:
-            suspect = parse_suspect(line)
+            suspect = parse_suspect(line) or parse_audit(line)
             known = {*self.world.accepted_records(), *self.world.blacklisted()}
             assert suspect in known or line.startswith(b"#cluster") or line == END
         elif record.address != OWN:

@@ -118,7 +118,12 @@ class Subject:
         self.world.receive(self.stream, self.world.record(A, age_s=0, leaving=True))
 
     def strikes(self):
-        self.world.receive(self.world.open_inbound(A)[0], self.world.forged_record(B))
+        stream = self.world.open_inbound(A)[0]
+        if self.state in MEMBERS:
+            self.world.receive(stream, self.world.forged_record(B))
+        else:
+            self.world.wake_after(5.0)
+            self.world.reply(A, b"garbage")
 
     def contradiction(self):
         self.node.connect(A, self.world.now)

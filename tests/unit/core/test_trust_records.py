@@ -59,7 +59,7 @@ def test_a_forged_record_changes_nothing_goes_nowhere_and_earns_a_strike(is_lost
         out = world.connect_and_reply(B, before[0][B], forged)
     assert (world.accepted_records(), world.blacklisted()) == before
     assert strikes(out) == [(B, "forged_word")]
-    assert onward not in sent_lines(out)
+    assert sent_lines(out)[onward] == [b"#audit 10.0.1.2:5001"]
     assert requested_peers(out.effects) == []
 
 

@@ -118,11 +118,11 @@ def test_what_has_not_yet_decayed_survives_an_expiry() -> None:
     assert held.reason_to_ignore(A, C, 76.0)
 
 
-def test_clearing_starts_afresh() -> None:
+def test_a_ban_replaces_all_offences() -> None:
     held = reputation()
     held.strike(A, 0.0)
     held.note_false_hint(A, B, 0.0)
-    held.clear(A)
+    held.note_ban(A, 0.0)
     assert held.strike(A, 1.0) == 1
     assert not held.reason_to_ignore(A, B, 1.0)
 
