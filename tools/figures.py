@@ -14,7 +14,8 @@ from random import Random
 
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.util.terminal import print_lines
-from gossip.core.events import Event, MemberAdded
+from gossip.core.adversary.attacks import STRATEGIES
+from gossip.core.events import Event, MemberAdded, MemberBlacklisted
 from gossip.core.settings import Settings
 from gossip.lab.sim.node import SimNode
 from gossip.lab.sim.results import Distribution, RunResult, summarize_values
@@ -23,11 +24,13 @@ from gossip.lab.sim.scenario import Freeze, Links, Scenario, Stop
 from gossip.lab.sim.simulation import reduced_gc, run_scenario
 from gossip.lab.sim.world import SimulatedWorld
 from tools.event_costs import SecuredCluster
+from tools.search.setups import apply_setup
 
 _INTERVAL_S = Settings().gossip.interval_s
 _FREEZE_EVERY_S = 60.0
 _FROZEN_S = 5.0
 _JOINED_WITHIN_S = 60.0
+_CAUGHT_WITHIN_S = 60.0
 # Former values of `--only`, which it still accepts.
 _RENAMED = {"news": "updates", "wrong": "false", "wrong verdicts": "false deaths", "rest": "idle"}
 
@@ -121,6 +124,34 @@ def measure_join_time(nodes: int, seed: int) -> tuple[float, str]:
     )
 
 
+@reduced_gc()
+def measure_ban_time(nodes: int, attack: str, setup: str, seed: int) -> tuple[float, str]:
+    """Measure the seconds from the start of one member's attack until all others have blacklisted it."""
+    world = SimulatedWorld(seed)
+    *honest, liar = Roster(world, apply_setup(Scenario(nodes=nodes), setup), Random(seed)).start()
+    world.run_until(2 * _INTERVAL_S)
+    began = world.now
+    banned_after_s: dict[SimNode, float] = {}
+
+    def blacklisted(sim_node: SimNode, event: Event, at: float) -> None:
+        if isinstance(event, MemberBlacklisted) and event.member == liar.address:
+            banned_after_s.setdefault(sim_node, at - began)
+
+    world.observe(blacklisted, MemberBlacklisted)
+    world.apply_output(liar, liar.node.set_strategy(attack, world.read_clock(liar)))
+    while len(banned_after_s) < len(honest) and world.now < began + _CAUGHT_WITHIN_S:
+        world.run_until(world.now + 0.5)
+    last_s = max(banned_after_s.get(each, float("inf")) for each in honest)
+    return last_s, f"{nodes} nodes, {setup}, one runs {attack}: blacklisted by all after {last_s:.1f} s"
+
+
+def check_ban_times(sizes: Sequence[int]) -> Iterator[tuple[bool, str]]:
+    """Yield whether each attack that must be caught is caught in time, and its line."""
+    caught = [name for name, attack in STRATEGIES.items() if attack.is_caught]
+    for nodes, attack, setup in product(sizes, caught, ("plain", "production")):
+        yield from _check(measure_ban_time(nodes, attack, setup, 9), _CAUGHT_WITHIN_S)
+
+
 def measure_idle_traffic(nodes: int, seed: int) -> tuple[float, str]:
     """Measure the bytes that a node receives per idle round: requests, replies and stream data."""
     found = _run_checked(nodes=nodes, news=0, rounds=10.0, seed=seed)
@@ -176,7 +207,7 @@ def main(argv: Sequence[str]) -> int:
     share = "this share of the nodes and hours (default 1)"
     add("--scale", type=float, default=1.0, metavar="X", help=share)
     add("--only", default="", metavar="NAME", help="print only the lines that begin with this")
-    add("--nodes", type=int, metavar="N", help="one size for traffic and events (default: 200 and 500)")
+    add("--nodes", type=int, metavar="N", help="one size for liars, traffic and events")
     args = parser.parse_args(argv)
     if not 0.01 <= args.scale <= 1:
         parser.error(f"--scale: expected a number from 0.01 to 1, found {args.scale:g}")
@@ -194,6 +225,7 @@ def main(argv: Sequence[str]) -> int:
         ("deaths", lambda: _check(measure_failure_detection(of(100), 8, 3), 3)),
         ("deaths", lambda: _check(measure_failure_detection(of(100), 8, 4, silent=True), 12)),
         ("false deaths", lambda: _check(measure_false_positives(of(100), 3.0 * args.scale, 5), 0.01)),
+        ("liars", partial(check_ban_times, [args.nodes] if args.nodes else [of(200), of(1000)])),
         ("joins", lambda: _check(measure_join_time(of(1000), 6), 10)),
         ("load", lambda: _check(measure_dissemination(of(200), 10 * of(200), 7, every_s=1 / of(200)), 1)),
         ("idle", lambda: _check(measure_idle_traffic(of(1000), 8), 500)),

@@ -2,8 +2,8 @@
 
 Honest nodes stop, restart and change, while malicious members and outsiders send lines derived from a corpus
 of all traffic so far: replayed, truncated, spliced or signed again. So the fuzzer can find attacks that
-nobody thought of. Only the steps about refutations, bindings and lag are scripted, because random lines
-rarely provoke those.
+nobody thought of. Only the steps about refutations, bindings, audits and lag are scripted, because random
+lines rarely provoke those.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from gossip.core.wire.messages import (
     ASK,
     SUSPECT,
     encode_ask,
+    encode_audit,
     encode_hello,
     encode_refutation,
     encode_suspect,
@@ -37,7 +38,9 @@ from gossip.lab.sim.roster import Roster
 from gossip.lab.sim.scenario import Clocks, Scenario, Stop
 from tools.search.bindings import BindingAttacks
 from tools.search.invariants import DETECTION_DEADLINE_S, ObservedWorld, SearchInvariants
+from tools.search.open_attacks import run_open_attack
 from tools.search.rounds import draw_interval_s
+from tools.search.setups import apply_setup, draw_setup
 
 _MAX_LINES_PER_SUBJECT = 1000  # per message type
 _KEY_CHARACTERS = 43
@@ -80,7 +83,10 @@ class LineCorpus:
 class Liar:
     """Generates lies by mutating the corpus. It can sign with a key of its own, but with no honest node's."""
 
-    def __init__(self, corpus: LineCorpus, own: Address, secret: bytes, signatures: SignatureScheme) -> None:
+    def __init__(
+        self, corpus: LineCorpus, own: Address, secret: bytes, signatures: SignatureScheme, cluster: str = ""
+    ) -> None:
+        self._cluster = cluster
         self._corpus = corpus
         self._own = own
         self._secret = secret
@@ -129,7 +135,7 @@ class Liar:
             fields[-1] = encode_base64(self._signatures.public_key(self._secret)).encode("ascii")
         if rng.random() < 0.5:
             fields[1] = str(self._own).encode("ascii")
-        return [sign_line(b" ".join(fields), "", self._secret, self._signatures)]
+        return [sign_line(b" ".join(fields), self._cluster, self._secret, self._signatures)]
 
     def _truncate(self, rng: Random) -> Sequence[bytes]:
         """Return a line cut off at a random point, followed by a complete line."""
@@ -200,11 +206,15 @@ class SearchCluster:
         scenario = Scenario(
             nodes=rng.randint(5, 10), seed=seed, clocks=clocks, faults=(Stop(keep=True),), settings=settings
         )
+        scenario = apply_setup(scenario, draw_setup(seed))
+        self._cluster = scenario.settings.node.cluster
         self._roster = roster = Roster(world, scenario, Random(seed))
         roster.liars = set(roster.addresses[: rng.randint(1, 2)])
         self._invariants = SearchInvariants(world, roster.liars)
         self._lies_until: dict[Address, float] = {}  # until when each liar corrupts its replies
         self._mute_until = 0.0  # until when the liars accept requests without answering
+        self._false_reports = b""  # the `#audit` lines that the liars add to their replies
+        self._open_attack_until = 0.0
         self._reply_rng = Random(f"{seed} answers")
         self._last_affected = roster.addresses[-1]  # liars prefer this node as their subject
         world.on_send.append(self._corpus.add)
@@ -217,7 +227,7 @@ class SearchCluster:
         attackers = [world.nodes[each] for each in sorted(roster.liars)]
         attackers += [SimNode(outsider, scenario.settings, NodeClock(), node=inert) for outsider in outsiders]
         self._liars = [
-            (each, Liar(self._corpus, each.address, rng.randbytes(32), world.signatures))
+            (each, Liar(self._corpus, each.address, rng.randbytes(32), world.signatures, self._cluster))
             for each in attackers
         ]
 
@@ -226,7 +236,7 @@ class SearchCluster:
         for step in self._steps:
             self._advance_to(step.at)
             STEP_HANDLERS[step.kind](self, Random(step.seed))
-        self._advance_to(self.world.now + DETECTION_DEADLINE_S + _CHECK_EVERY_S)
+        self._advance_to(max(self.world.now + DETECTION_DEADLINE_S + _CHECK_EVERY_S, self._open_attack_until))
         self._invariants.check_final_state()
 
     def _advance_to(self, until: float) -> None:
@@ -246,6 +256,8 @@ class SearchCluster:
             self._corpus.add(reply)
             if is_liar and self.world.now < self._mute_until:
                 return iter([_DISTRACTION_S])
+            if is_liar:
+                reply += self._false_reports
             if not is_liar or self._lies_until.get(sim_node.address, 0.0) < self.world.now:
                 return reply
             liar = next(each for other, each in self._liars if other is sim_node)
@@ -376,7 +388,9 @@ class SearchCluster:
         """Let an outsider dial `target`, and all attackers send `data` on their streams for a while."""
         outsider, _ = self._liars[-1]
         time_ms = int(1000 * self.world.read_clock(outsider).wall)
-        hello = encode_hello(outsider.address, target.address, time_ms, "", bytes(32), self.world.signatures)
+        hello = encode_hello(
+            outsider.address, target.address, time_ms, self._cluster, bytes(32), self.world.signatures
+        )
         self.world.apply_output(outsider, Output([OpenStream(target.address, hello)]))
         for attacker, _ in self._liars:
             self._repeat(partial(self._send_on_streams, attacker, data), 2.0, for_s)
@@ -394,6 +408,20 @@ class SearchCluster:
         for sim_node, _ in self._liars:
             nonce = b"%d" % rng.getrandbits(60)
             self._send_on_streams(sim_node, _join_lines([encode_suspect(each, [nonce]) for each in victims]))
+
+    def report_falsely(self, rng: Random) -> None:
+        """from now on the liars ask for audits of one node or all, in replies and for a while on streams"""
+        honest = [sim_node.address for sim_node in self._invariants.honest]
+        victims = rng.choice([honest, [rng.choice(honest)]])
+        self._false_reports = _join_lines([encode_audit(each) for each in victims])
+        for sim_node, _ in self._liars:
+            self._repeat(partial(self._send_on_streams, sim_node, self._false_reports), 0.3, _DISTRACTION_S)
+
+    def attack_openly(self, rng: Random) -> None:
+        """a member replies with garbage, counterfeits records or falls silent, for more than a minute"""
+        liars = self._roster.liars
+        liar = self.world.nodes[rng.choice(sorted(liars))]
+        self._open_attack_until = run_open_attack(self.world, liar, liars, rng)
 
     def distract_lagging_node(self, rng: Random) -> None:
         """a node lags from now on; members accuse, close streams and stall; a host fails and another joins"""
@@ -446,7 +474,12 @@ class SearchCluster:
         """a member keeps refuting, although nobody suspects it"""
         sim_node = self.world.nodes[rng.choice(sorted(self._roster.liars))]
         for_s = rng.choice([2.0, 30.0])
-        self._repeat(lambda: self._send_on_streams(sim_node, self._sign_refutation(sim_node)), 0.15, for_s)
+
+        def refute() -> None:
+            if sim_node.node.adversary.has_streams:
+                self._send_on_streams(sim_node, self._sign_refutation(sim_node))
+
+        self._repeat(refute, 0.15, for_s)
 
     def _sign_refutation(self, sim_node: SimNode) -> bytes:
         """Return the refutation that a node would sign now, with its newline, and add it to the corpus."""
@@ -456,7 +489,7 @@ class SearchCluster:
         assert uptime is not None
         secret = sim_node.node.snapshot(now).identity.secret
         unsigned = encode_refutation(sim_node.address, uptime, sim_node.node.local_record.key)
-        line = sign_line(unsigned, "", secret, self.world.signatures)
+        line = sign_line(unsigned, self._cluster, secret, self.world.signatures)
         self._corpus.add(line)
         return line + b"\n"
 
@@ -483,7 +516,9 @@ class SearchCluster:
         for peer in rng.sample(self._invariants.honest, rng.randint(1, 3)):
             secret = rng.randbytes(32)
             time_ms = int(1000 * now.wall)
-            first = encode_hello(sim_node.address, peer.address, time_ms, "", secret, self.world.signatures)
+            first = encode_hello(
+                sim_node.address, peer.address, time_ms, self._cluster, secret, self.world.signatures
+            )
             known = self._corpus.pick_lines_about(self._last_affected, rng)
             line = rng.choice(known) if known and rng.random() < 0.3 else first
             self.world.apply_output(sim_node, Output([OpenStream(peer.address, line)]))
@@ -524,4 +559,6 @@ STEP_HANDLERS: dict[str, Callable[[SearchCluster, Random], None]] = {
     "pass": SearchCluster.change_pass,
     "claim": SearchCluster.claim_role,
     "lag": SearchCluster.distract_lagging_node,
+    "report": SearchCluster.report_falsely,
+    "attack": SearchCluster.attack_openly,
 }

@@ -35,10 +35,11 @@ from tools.search.honest.generate import INCIDENT_NAMES, MAX_NODES, MIN_NODES, g
 from tools.search.honest.runner import HonestSearch
 from tools.search.hosts import describe_finding, play_steps, search_hosts
 from tools.search.rounds import draw_interval_s
+from tools.search.setups import apply_setup, draw_setup
 from tools.search.shrink import remove_steps
 
 _STEPS = 60
-_LAG_STEP = 20
+_REPORT_STEP, _LAG_STEP, _OPEN_ATTACK_STEP = 10, 20, 50
 _PAUSES_S = (0.02, 0.3, 1.0, 3.0, 20.0)
 _BATCH = 64
 _MAX_SHRINK_RUNS = 60
@@ -70,13 +71,17 @@ def generate_steps(seed: int) -> tuple[SearchStep, ...]:
     at = 5.0
     steps = list[SearchStep]()
     # A claim gets its liar banned, which blunts its other attacks. So most seeds have none.
-    omitted = (*ATTACK_STEPS, "lag", *(() if seed % 3 == 0 else BINDING_STEPS))
+    omitted = (*ATTACK_STEPS, "lag", "report", "attack", *(() if seed % 3 == 0 else BINDING_STEPS))
     others = [kind for kind in STEP_HANDLERS if kind not in omitted]
     for number in range(1, _STEPS + 1):
         is_after_event = bool(steps) and steps[-1].kind not in ATTACK_STEPS
         kind = rng.choice(ATTACK_STEPS if is_after_event or rng.random() < 0.5 else others)
         if number == _LAG_STEP and seed % 3 == 2:  # never with claims: a ban needs the liar's own reply
             kind = "lag"
+        elif number == _OPEN_ATTACK_STEP and seed % 3 == 1:  # late, because its ban blunts the other attacks
+            kind = "attack"
+        elif number == _REPORT_STEP and seed % 2 == 0:
+            kind = "report"
         at += rng.choice(_PAUSES_S) * rng.uniform(0.5, 1.5)
         steps.append(SearchStep(number, round(at, 2), kind, rng.getrandbits(32)))
     return tuple(steps)
@@ -230,6 +235,7 @@ def _check_cluster_and_search(seed: int) -> list[str]:
 # Random clusters.
 
 _ROUNDS = 20.0
+_CAUGHT_ATTACK_EVERY = 3  # these seeds draw only among the few attacks that must be caught
 _LONG_ROUNDS_UP_TO_NODES = 8  # faults last for a number of rounds, so long rounds multiply the CPU time
 _LINKS = {
     "delay": ("uniform", "long_tail"),
@@ -278,11 +284,12 @@ _FAULT_FIELDS: Mapping[str, Mapping[str, Sequence[Any]]] = {
 
 
 def generate_scenario(seed: int) -> Scenario:
-    """Return the scenario of a seed: a small cluster with random settings, links, liars and faults."""
+    """Return the scenario of a seed: a small cluster with a random setup, settings, liars and faults."""
     rng = Random(f"{seed} swarm")
     nodes = rng.randint(4, 24)
     has_liars = rng.random() < 0.5
-    return Scenario(
+    attacks = [name for name, attack in STRATEGIES.items() if attack.is_caught or seed % _CAUGHT_ATTACK_EVERY]
+    scenario = Scenario(
         story=f"random cluster {seed}",
         nodes=nodes,
         racks=rng.randint(1, 4),
@@ -290,13 +297,14 @@ def generate_scenario(seed: int) -> Scenario:
         news=rng.randint(0, 8),
         news_every_rounds=rng.choice([0.1, 0.5, 2.0]),
         liars=rng.uniform(0.05, 0.5) if has_liars else 0.0,
-        attack=rng.choice(list(STRATEGIES)),
+        attack=rng.choice(attacks),
         seed=seed,
         links=Links(**_draw_fields(rng, _LINKS)),
         clocks=Clocks(rng.choice([0.0, 1.0, 20.0]), rng.choice([0.0, 0.0001, 0.01])),
         faults=tuple(_draw_fault(rng, nodes) for _ in range(rng.randint(0, 4))),
         settings=_draw_settings(rng, seed, nodes),
     )
+    return apply_setup(scenario, draw_setup(seed))
 
 
 def _draw_fields(rng: Random, choices: Mapping[str, Sequence[Any]]) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from gossip.core.adversary.attacks import STRATEGIES
 from gossip.core.membership.local_node import Identity
 from gossip.core.snapshot import PersistedMember, Snapshot
 from gossip.core.wire.address import Address
-from gossip.core.wire.binding import UNBOUND
+from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.core.wire.record import Record, sign_record
 from gossip.lab.sim.clock import NodeClock
 from gossip.lab.sim.node import SimNode
@@ -52,10 +52,16 @@ class Roster:
         for address, clock in zip(self.addresses, clocks, strict=True):
             secret = signatures.new_secret()
             time_ms = int(1000 * clock.read(0.0).wall)
-            record = sign_record(address, time_ms, node.state, "", {}, node.cluster, secret, signatures)
+            bound = self._binding_of(address)
+            record = sign_record(
+                address, time_ms, node.state, bound.name, bound.tags, node.cluster, secret, signatures
+            )
             # One millisecond earlier, so that the node's first record is the one that its peers hold.
             records.append((record, Identity(secret, time_ms - 1)))
-        known = tuple(PersistedMember(record.entry, record, "join", UNBOUND) for record, _ in records)
+        known = tuple(
+            PersistedMember(record.entry, record, "join", self._binding_of(record.address))
+            for record, _ in records
+        )
         nodes = [
             self._add_node(record.address, Snapshot(record.address, identity, known, ()), clock)
             for (record, identity), clock in zip(records, clocks, strict=True)
@@ -93,7 +99,10 @@ class Roster:
         # Nobody runs `explain` here, and its history takes a third of the time when many nodes lie.
         explain = replace(common.explain, history=0)
         settings = replace(common, node=node, adversary=adversary, explain=explain)
-        return self._world.add_node(settings, address, snapshot, clock)
+        return self._world.add_node(settings, address, snapshot, clock, self._binding_of(address))
+
+    def _binding_of(self, address: Address) -> Binding:
+        return Binding(f"host-{address.host}", {"role": "web"}) if self._scenario.has_passes else UNBOUND
 
     def _draw_clock(self) -> NodeClock:
         """Return a clock with a random offset and drift within the scenario's limits."""

@@ -150,6 +150,7 @@ class Scenario(Struct, frozen=True):
             `news_every_rounds`.
         liars: The share of nodes that run `attack`, spread evenly over the racks.
         victim: An address outside the cluster. The run counts connections to its IP.
+        has_passes: Whether each node's certificate binds its name and role. Files cannot set this.
     """
 
     story: str = ""
@@ -165,6 +166,7 @@ class Scenario(Struct, frozen=True):
     attack: str = "garbage"
     victim: str = "203.0.113.1:80"
     seed: Annotated[int, Range(0, 2**63 - 1)] = 1
+    has_passes: bool = False
     links: Links = field(default_factory=Links)
     clocks: Clocks = field(default_factory=Clocks)
     faults: tuple[Fault, ...] = ()
@@ -192,7 +194,7 @@ class Scenario(Struct, frozen=True):
 
 # Files. Errors are one line: file, key, the value found, the value expected.
 
-_TABLES = frozenset({"links", "clocks", "faults", "settings"})
+_NOT_KEYS = frozenset({"links", "clocks", "faults", "settings", "has_passes"})  # at the top of a file
 
 
 class ScenarioFile(Struct, frozen=True):
@@ -278,7 +280,7 @@ def validate_scenario(scenario: Scenario, origin: str) -> None:
 def parse_field(kind: Any, key: str, value: object, where: str) -> Any:
     """Validate a value for the field `key` of the class `kind`. Raise ConfigError, prefixed with `where`."""
     try:
-        return setting_types_of(kind, exclude=_TABLES)[key].parse(value)
+        return setting_types_of(kind, exclude=_NOT_KEYS)[key].parse(value)
     except (TypeError, ValueError) as error:
         raise ConfigError(f"{where} = {format_value(value)}: {error}") from None
 
@@ -293,7 +295,7 @@ def _pop_section(table: dict[str, Any], name: str, origin: str) -> dict[str, Any
 
 def _parse_fields(kind: Any, table: Mapping[str, object], where: str) -> dict[str, Any]:
     """Validate a TOML table as keyword arguments for `kind`. Raise ConfigError for a bad key or value."""
-    known = setting_types_of(kind, exclude=_TABLES)
+    known = setting_types_of(kind, exclude=_NOT_KEYS)
     for key in table:
         if key not in known:
             raise ConfigError(f"{where}{abbreviate(key)}: unknown; expected one of {', '.join(known)}")

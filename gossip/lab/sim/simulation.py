@@ -1,7 +1,8 @@
 """Run one scenario from its seed to its result. The entry point is `run_scenario`.
 
 After a warm-up, the faults, attacks and timed state changes begin. Then the faults end, and the tables of all
-live honest nodes must converge, unless the nodes trust hearsay and some of them lie.
+live honest nodes must converge, unless the nodes trust hearsay and some of them lie. If the attack is one
+that must be caught, those tables must also list no liar.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from random import Random
 
+from gossip.core.adversary.attacks import STRATEGIES
 from gossip.core.wire.address import Address
 from gossip.lab.sim.fault_injector import FaultInjector
 from gossip.lab.sim.invariants import InvariantViolation, SafetyChecker
@@ -187,7 +189,8 @@ class _Simulation:
         """Start the scenario's attack on a node if it is a live liar and the warm-up is over."""
         sim_node = self.world.nodes[address]
         if self._lying and address in self._roster.liars and sim_node.alive:
-            self.world.apply_output(sim_node, sim_node.node.adversary.set_strategy(self._scenario.attack))
+            out = sim_node.node.set_strategy(self._scenario.attack, self.world.read_clock(sim_node))
+            self.world.apply_output(sim_node, out)
 
     def _change_random_state(self) -> None:
         """Change the state of a random honest node, and time the change's spread."""
@@ -205,13 +208,21 @@ class _Simulation:
         """Run until all live honest nodes agree. Raise InvariantViolation if that takes too long."""
         healed = self._round
         limit = self._scenario.rounds_to_converge
-        while missing := self._find_missing_record():
+        while missing := self._find_missing_record() or self._find_listed_liar():
             if self._round - healed >= limit:
                 after = self._round - healed
                 raise InvariantViolation(f"no agreement {after} rounds after the last fault: {missing}")
             for _ in self._run_rounds(self._round + 1):
                 pass
         self._converged = float(self._round - healed)
+
+    def _find_listed_liar(self) -> str | None:
+        """Describe one liar that an honest node should have blacklisted, or return None."""
+        if STRATEGIES[self._scenario.attack].is_caught:
+            for sim_node in self.world.live_nodes(exclude=self._liars):
+                if listed := [liar for liar in self._liars if liar in sim_node.node.table]:
+                    return f"{sim_node.address} still lists the liar {min(listed)}"
+        return None
 
     def _find_missing_record(self) -> str | None:
         """Describe one honest node's current record that another lacks, or return None."""

@@ -117,11 +117,14 @@ class SimulatedWorld(Scheduler):
         address: Address,
         snapshot: Snapshot | None = None,
         clock: NodeClock | None = None,
+        binding: Binding = UNBOUND,
     ) -> SimNode:
         """Create and start a node. Its start handler runs at the next `run_until`."""
         clock = clock or NodeClock()
-        node = self._create_core(settings, address, clock, snapshot)
-        sim_node = SimNode(address, settings, clock, node=node, up_since=self.now, snapshot=snapshot)
+        node = self._create_core(settings, address, clock, snapshot, binding)
+        sim_node = SimNode(
+            address, settings, clock, binding=binding, node=node, up_since=self.now, snapshot=snapshot
+        )
         self.nodes[address] = self._routes[address] = sim_node
         self._start(sim_node)
         return sim_node
@@ -145,7 +148,7 @@ class SimulatedWorld(Scheduler):
         address: Address,
         clock: NodeClock,
         snapshot: Snapshot | None,
-        binding: Binding = UNBOUND,
+        binding: Binding,
     ) -> AdversarialNode:
         """Create a core with a random generator of its own, seeded from the world's."""
         rng = Random(self._rng.getrandbits(64))

@@ -10,14 +10,17 @@ import pytest
 
 from gossip.core import merge, snapshot
 from gossip.core.detection import indirect_probe, refutation
+from gossip.core.detection.failure_detector import AccusationQuota
 from gossip.core.detection.indirect_probe import IndirectProbes
 from gossip.core.detection.refutation import Refutations
 from gossip.core.dissemination.broadcast import Broadcaster
 from gossip.core.dissemination.requests import RequestScheduler
 from gossip.core.effects import Output
 from gossip.core.events import MemberBlacklisted, QueryReceived, UserEventReceived
+from gossip.core.membership.audits import Audits
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.peers import Certification
+from gossip.core.replies import ReplyHandler
 from gossip.core.settings import Settings
 from gossip.core.snapshot import PersistedMember
 from gossip.core.wire.address import Address
@@ -27,6 +30,7 @@ from gossip.core.wire.record import sign_record
 from gossip.lab.sim.invariants import InvariantViolation
 from gossip.lab.sim.world import SimulatedWorld
 from tests.support.simulated_nodes import start_cluster
+from tools.search import cluster as search_cluster
 from tools.search import command as search
 from tools.search import invariants as search_invariants
 from tools.search.cluster import STEP_HANDLERS, Liar, LineCorpus, SearchStep
@@ -35,6 +39,12 @@ from tools.search.invariants import ObservedWorld, SearchInvariants, reachable_o
 ONE, OTHER = Address("10.0.0.1", 5001), Address("10.0.0.2", 5001)
 CLUSTER_SEED = 6  # two liars, and nodes that share no stream
 STEP_SEEDS = {"withhold": 1, "accuse": 1, "refute": 0}  # the longest attacks
+
+
+@pytest.fixture
+def plain_setup(monkeypatch):
+    """For steps whose timing was found in a plain cluster."""
+    monkeypatch.setattr(search_cluster, "draw_setup", lambda _: "plain")
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])  # 2 has lag and 3 has bindings; `make search` tries more seeds
@@ -86,7 +96,7 @@ LEAK_STEPS = [  # liars replay the withheld refutations while they are fresh
 ]
 
 
-def test_forwarding_each_leaked_refutation_once_is_no_flood(monkeypatch):
+def test_forwarding_each_leaked_refutation_once_is_no_flood(monkeypatch, plain_setup):
     assert search.find_violation(LEAK_SEED, LEAK_STEPS) is None
     monkeypatch.setattr(search_invariants, "_REFUTATION_FRESH_S", 0.0)
     found = search.find_violation(LEAK_SEED, LEAK_STEPS)
@@ -106,7 +116,7 @@ def broadcast_refutations_twice(broadcaster, out, *lines, broadcast=Broadcaster.
         (Broadcaster, "broadcast", broadcast_refutations_twice),  # far below the limit for a liar's lines
     ],
 )
-def test_a_flood_of_leaked_refutations_is_caught(monkeypatch, flaw):
+def test_a_flood_of_leaked_refutations_is_caught(monkeypatch, plain_setup, flaw):
     monkeypatch.setattr(*flaw)
     assert "floods a stream" in search.find_violation(LEAK_SEED, LEAK_STEPS).violation
 
@@ -118,6 +128,23 @@ def test_a_lagging_node_whose_probes_starve_is_caught(monkeypatch):
         RequestScheduler, "_window_opens_at", property(lambda own: inf if own._lag.is_overloaded else 0)
     )
     assert "does not list" in search.find_violation(CLUSTER_SEED, steps).violation
+
+
+@pytest.mark.parametrize(
+    ("kind", "step_seed", "flaw", "violation"),
+    [
+        ("report", 1, (AccusationQuota, "try_accept", lambda *_: True), "with requests"),
+        ("attack", 2, (Audits, "schedule", lambda *_: None), "which runs garbage"),
+        ("attack", 5, (ReplyHandler, "_relays_forgery", lambda *_: False), "which runs counterfeit"),
+    ],
+)
+def test_floods_of_audits_and_liars_that_stay_members_are_caught(
+    monkeypatch, kind, step_seed, flaw, violation
+):
+    steps = [SearchStep(1, 10.0, kind, step_seed)]
+    assert search.find_violation(CLUSTER_SEED, steps) is None
+    monkeypatch.setattr(*flaw)
+    assert violation in search.find_violation(CLUSTER_SEED, steps).violation
 
 
 def revive_without_binding(membership, record, *args, revive=Membership.revive):
