@@ -30,6 +30,7 @@ _INTERVAL_S = Settings().gossip.interval_s
 _FREEZE_EVERY_S = 60.0
 _FROZEN_S = 5.0
 _JOINED_WITHIN_S = 60.0
+_SETTLED_S = 12.0  # a member that has just started gets a grace period
 _CAUGHT_WITHIN_S = 60.0
 # Former values of `--only`, which it still accepts.
 _RENAMED = {"news": "updates", "wrong": "false", "wrong verdicts": "false deaths", "rest": "idle"}
@@ -129,7 +130,7 @@ def measure_ban_time(nodes: int, attack: str, setup: str, seed: int) -> tuple[fl
     """Measure the seconds from the start of one member's attack until all others have blacklisted it."""
     world = SimulatedWorld(seed)
     *honest, liar = Roster(world, apply_setup(Scenario(nodes=nodes), setup), Random(seed)).start()
-    world.run_until(2 * _INTERVAL_S)
+    world.run_until(_SETTLED_S)
     began = world.now
     banned_after_s: dict[SimNode, float] = {}
 

@@ -23,9 +23,9 @@ from gossip.core.membership.table import MemberTable
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 
-# By the whole cluster, of one member. Pygossip stops for good if more than five clients connect at once.
+# First audits of one member by all nodes. Pygossip stops for good if more than five clients connect at once.
 _AUDITS_PER_SECOND, _LEGACY_AUDITS_PER_SECOND = 100, 10
-_AUDITS_PER_TICK = 3  # by one node of a small cluster, at least
+_AUDITS_PER_TICK = 3  # by one node, at least
 
 
 class Audits:
@@ -49,12 +49,13 @@ class Audits:
         """Audit a member because of `source`, unless too many of its reports have led to no strike."""
         is_news = member in self._table and member not in self._due
         if is_news and self._reports.try_accept(source, member, now):
-            self.schedule(member, now)
+            # All nodes get the report at once. Their later audits are then already spread out.
+            rate = _AUDITS_PER_SECOND if member in self._table.native_peers else _LEGACY_AUDITS_PER_SECOND
+            self.schedule(member, now, within_s=len(self._table) / rate)
 
-    def schedule(self, member: Address, now: float) -> None:
-        """Schedule an audit at a random time, because all nodes are about to audit the same member."""
-        rate = _AUDITS_PER_SECOND if member in self._table.native_peers else _LEGACY_AUDITS_PER_SECOND
-        spread_s = max(self._settings.current.gossip.tick_s / _AUDITS_PER_TICK, len(self._table) / rate)
+    def schedule(self, member: Address, now: float, within_s: float = 0.0) -> None:
+        """Schedule an audit at a random time within `within_s`, or part of a tick if that is longer."""
+        spread_s = max(within_s, self._settings.current.gossip.tick_s / _AUDITS_PER_TICK)
         self._due.setdefault(member, now + self._rng.uniform(0, spread_s))
 
     def take_due(self, now: float) -> list[Address]:

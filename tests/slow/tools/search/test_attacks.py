@@ -134,7 +134,7 @@ def test_a_lagging_node_whose_probes_starve_is_caught(monkeypatch):
     ("kind", "step_seed", "flaw", "violation"),
     [
         ("report", 1, (AccusationQuota, "try_accept", lambda *_: True), "with requests"),
-        ("attack", 2, (Audits, "schedule", lambda *_: None), "which runs garbage"),
+        ("attack", 2, (Audits, "schedule", lambda *_, **__: None), "which runs garbage"),
         ("attack", 5, (ReplyHandler, "_relays_forgery", lambda *_: False), "which runs counterfeit"),
     ],
 )
