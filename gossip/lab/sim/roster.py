@@ -54,7 +54,15 @@ class Roster:
             time_ms = int(1000 * clock.read(0.0).wall)
             bound = self._binding_of(address)
             record = sign_record(
-                address, time_ms, node.state, bound.name, bound.tags, node.cluster, secret, signatures
+                address,
+                time_ms,
+                node.state,
+                bound.name,
+                bound.tags,
+                node.cluster,
+                secret,
+                signatures,
+                started_at=time_ms // 1000,
             )
             # One millisecond earlier, so that the node's first record is the one that its peers hold.
             records.append((record, Identity(secret, time_ms - 1)))
