@@ -187,6 +187,7 @@ class Tombstone(Struct):
     has_witness: bool = False  # it is MISSING, and a witness has answered (`membership/witnesses.py`)
     has_stranger: bool = False  # a different host, with another cluster name, has answered a retry
     last_failure: str = ""  # why the last retry failed
+    is_hung: bool | None = None  # its host accepts connections that time out; None if that is unknown
     early_retry_from: float = -inf  # the earliest time for another retry ahead of schedule
     reported_retry_from: float = -inf  # the same, for one that a peer's report causes
     # The earliest time at which a peer that still lists the node triggers an indirect probe.
@@ -251,6 +252,16 @@ class Tombstone(Struct):
         if isinstance(before, Tombstone):
             self.successor = before.successor
 
+    def observe_failure(self, reason: str, *, has_connected: bool) -> None:
+        """Record why a retry failed, and whether the host accepted the connection."""
+        self.last_failure = reason
+        if has_connected or reason != "timeout":
+            self.is_hung = reason == "timeout"
+        elif self.is_hung:
+            # A hung process accepts nothing, so its listen queue fills up. The kernel then ignores further
+            # connections, which looks the same as a host that has gone down since.
+            self.is_hung = None
+
     def novelty_of(self, reason: str) -> Novelty:
         """Return "routine" if the previous retry failed for the same reason, and otherwise "known"."""
         return "routine" if reason == self.last_failure else "known"
@@ -271,3 +282,4 @@ class Details(Struct, frozen=True):
     former_host: str | None = None  # as in `MemberAdded`
     suspected_s: float | None = None  # these two as in `MemberBlacklisted`
     allowance_s: float | None = None
+    is_hung: bool | None = None  # as in `Tombstone`

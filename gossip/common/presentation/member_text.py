@@ -12,11 +12,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from gossip.common.util.slices import in_slices
 from gossip.core.events import MemberUnhealthy
-from gossip.core.membership.tombstones import LEFT, TombstoneStatus
+from gossip.core.membership.tombstones import LEFT
 from gossip.core.text import format_count, printable
 from gossip.core.views.check_rules import is_failing, list_unexcused_checks
 from gossip.core.views.history import DAY_S
@@ -112,6 +113,14 @@ _MEANINGS: Final = {
     "address_reused": "A node of another cluster now answers at its address.",
     "address_taken": "It did not leave gracefully, and another host now answers at its address.",
 }
+_HUNG: Final = Condition(
+    Label.DEAD,
+    "no response, although the host accepts connections",
+    "Connections are accepted, but get no reply: the host is up, and gossipd is frozen or hung.",
+)
+_LOST: Final = Condition(
+    Label.DEAD, _CAUSES["timeout"], "Connection attempts time out: the host or its network is down."
+)
 _UNREACHABLE = "Other members can reach it, but this node cannot: check for a firewall or a broken link."
 _CONTRADICTS = "It claims a name or tags that its certificate forbids, so the host may be compromised."
 _BANNED = "It is misbehaving: it sent false information. Another program or an attacker may have its address."
@@ -165,8 +174,10 @@ def choose_mark(label: Label) -> str:
     return _MARKS.get(label, "other")
 
 
-def describe_tombstone(status: TombstoneStatus, reason: str) -> Condition:
+def describe_tombstone(view: MemberView) -> Condition:
     """Return the condition of a former member, from its tombstone's status and reason."""
+    status = view.tombstone_status
+    reason = view.blacklisted or ""
     if status == "misbehaving" and reason == "contradicts_certificate":
         return Condition(Label.BANNED, "its name or tags contradict its certificate", _CONTRADICTS)
     if status == "misbehaving":
@@ -178,6 +189,8 @@ def describe_tombstone(status: TombstoneStatus, reason: str) -> Condition:
         return Condition(Label.LEFT, f"was {why}", f"It died and was {why}, which now has its name.")
     if status == "left":
         return Condition(Label.LEFT, "left", "It left the cluster gracefully.")
+    if view.accepts_connections is not UNSET:
+        return _HUNG if view.accepts_connections else _LOST
     note = _CAUSES.get(reason, f"probe failed: {why}")
     return Condition(Label.DEAD, note, _MEANINGS.get(reason, end_sentence(f"The last probe failed: {why}")))
 
@@ -196,7 +209,7 @@ def describe_condition(view: MemberView) -> Condition:
     """Return a member's most significant condition; the constant `HEALTHY` if nothing is wrong."""
     why = _format_member_failures(view)
     if view.drained is not None and view.tombstone_status in (None, "dead"):
-        off = describe_tombstone("dead", view.blacklisted or "").note if view.tombstone_status else ""
+        off = describe_tombstone(view).note if view.tombstone_status else ""
         note = "; ".join(filter(None, [view.drained or "no reason given", why, off]))
         return Condition(
             Label.DRAINED,
@@ -206,7 +219,7 @@ def describe_condition(view: MemberView) -> Condition:
     if view.tombstone_status is not None and view.unconfirmed:
         return Condition(Label.MISSING, "known only from this node's snapshot", _MISSING)
     if view.tombstone_status is not None:
-        return describe_tombstone(view.tombstone_status, view.blacklisted or "")
+        return describe_tombstone(view)
     if is_unhealthy(view):
         return Condition(Label.UNHEALTHY, why, _describe_failing_host(view))
     if view.flapping_s is not None:
@@ -219,7 +232,7 @@ def describe_condition(view: MemberView) -> Condition:
         return Condition(
             Label.STARTING, f"waiting for {checks}", f"{traffic} no traffic until it passes {checks}{unless}."
         )
-    if view.distrusted_s is not None or view.strikes or view.contradicts:
+    if view.is_distrusted:
         return Condition(Label.DISTRUSTED, "sent false information", _DISTRUSTED)
     if view.unreachable_s is not None:
         return Condition(Label.UNREACHABLE, "no direct connection from this node", _UNREACHABLE)

@@ -153,7 +153,7 @@ def _describe_health(service: Service, instance: Instance[MemberView]) -> tuple[
     if view.tombstone_status == "left" and instance.tier is Tier.EXCLUDED:  # another instance passes
         return "left", ""
     if view.tombstone_status == "dead":
-        return "dead", member_text.describe_tombstone("dead", view.blacklisted or "").note
+        return "dead", member_text.describe_tombstone(view).note
     query = Query(service.tags, (instance.port_tag,))
     match instance.tier:
         case Tier.HEALTHY:

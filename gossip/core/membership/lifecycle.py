@@ -204,6 +204,7 @@ class Membership:
             entry=entry,
             record=record,
             retries=details.earlier_bans,
+            is_hung=details.is_hung,
         )
         if isinstance(before, Member | Tombstone):
             tombstone.inherit(before)
@@ -293,7 +294,7 @@ class Membership:
                 if tombstone.may_return_by_ack and not is_shed:  # relays would add to a listener's overload
                     tombstone.last_probe_at = min(began, now.mono)
                     self.detector.request_indirect_probe(address)
-                return self._reschedule_retry(tombstone, reason, now)
+                return self._reschedule_retry(tombstone, reason, now, has_connected=has_connected)
             case None:  # a candidate, or an unknown address
                 return self._reject_candidate(address, reason, probes, now)
 
@@ -337,11 +338,13 @@ class Membership:
         self.schedule_probe(address, now)
         return events
 
-    def _reschedule_retry(self, tombstone: Tombstone, reason: str, now: Instant) -> list[ev.Event]:
+    def _reschedule_retry(
+        self, tombstone: Tombstone, reason: str, now: Instant, *, has_connected: bool
+    ) -> list[ev.Event]:
         """Apply a failed retry, which changes no state."""
         delay = self.tombstones.handle_retry_failure(tombstone.address, now.mono, self._cycle_s)
         novelty = tombstone.novelty_of(reason)
-        tombstone.last_failure = reason
+        tombstone.observe_failure(reason, has_connected=has_connected)
         self.changes.mark_view(tombstone.address)  # after a crash, an older schedule only retries sooner
         return [ev.RetryFailed(tombstone.address, reason, round(delay, 3), novelty)]
 

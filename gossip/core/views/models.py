@@ -88,6 +88,8 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     expected_back: bool | UnsetType = UNSET  # only for a member that left; see `NodeViews.iter_absent`
     problems: tuple[FailingCheck, ...] | UnsetType = UNSET  # those that a live member announces, if any
     restarted: bool | UnsetType = UNSET  # true if it is `starting` after a restart of gossipd alone
+    # Only for a dead member whose probes time out: whether its host still accepts them, if that is known.
+    accepts_connections: bool | UnsetType = UNSET
 
     @cached_property
     def entry(self) -> Entry:
@@ -122,6 +124,11 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     def is_only_starting(self) -> bool:
         """Whether the member is starting, and only advisory checks have failed for longer than they may."""
         return is_only_starting(self)
+
+    @property
+    def is_distrusted(self) -> bool:
+        """Whether the member has recently sent false information, but is not banned."""
+        return self.distrusted_s is not None or self.strikes > 0 or self.contradicts
 
     @property
     def abandoned_services(self) -> list[str]:

@@ -270,6 +270,8 @@ class NodeViews:
         if tombstone.entry is None:
             return MemberView(str(address), **fields)
         health = tombstone.record.actual_health if tombstone.record else None
+        if reason == "timeout" and tombstone.is_hung is not None:
+            fields["accepts_connections"] = tombstone.is_hung
         if fields["status"] == "left":
             fields["expected_back"] = _is_expected_back(tombstone)
         deadline_s = self._settings.current.notify.left_after_s

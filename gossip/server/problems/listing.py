@@ -218,6 +218,8 @@ def _describe_outage(outage: Outage, own: MemberView, own_reasons: Mapping[str, 
     reason = reasons.pop() if kind == "member_dead" and len(reasons) == 1 else ""
     if reason not in NETWORK_REASONS:  # the hosts reply, so their power and network are not at fault
         remedy = find_peer_remedy(reason) or remedy
+    elif all(view.accepts_connections for view in outage.hosts):
+        remedy = "look for a stopped, swapping or overloaded process on the host, and restart gossipd"
     if kind in ("member_dead", "member_absent") and len(outage.hosts) == 1:
         # By address, because a name is not safe to paste.
         remedy += f"; if it will not return, run {quote_command(f'retire {outage.hosts[0].address}')}"

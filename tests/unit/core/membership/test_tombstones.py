@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 
+from gossip.common.presentation.member_text import describe_condition
 from gossip.core import events as ev
 from gossip.core.effects import Output, Timer
 from gossip.core.events import RequestPurpose
@@ -19,6 +20,8 @@ from gossip.core.wire.entry import Entry
 from gossip.core.wire.messages import encode_pull, encode_suspect
 from gossip.core.wire.reply import RequestFailure
 from tests.support.core.harness import (
+    NO_CONNECTION,
+    REFUSED,
     TIMED_OUT,
     WALL,
     A,
@@ -404,3 +407,27 @@ def test_hearsay_does_not_resurrect_an_expired_tombstone() -> None:
     assert request_purposes(out) == [(A, RequestPurpose.PROBE)]
     world.fail(A)
     assert set(world.accepted_records()) == {B}
+
+
+@pytest.mark.parametrize(
+    ("failures", "meaning"),
+    [
+        ([TIMED_OUT], "the host is up, and gossipd is frozen or hung."),
+        ([TIMED_OUT, TIMED_OUT], "the host is up, and gossipd is frozen or hung."),
+        ([NO_CONNECTION], "the host or its network is down."),
+        ([NO_CONNECTION, NO_CONNECTION], "the host or its network is down."),
+        ([NO_CONNECTION, TIMED_OUT], "the host is up, and gossipd is frozen or hung."),
+        ([REFUSED, NO_CONNECTION], "the host or its network is down."),
+        ([TIMED_OUT, REFUSED], "the host is up, but gossipd is not running."),
+        ([TIMED_OUT, NO_CONNECTION, NO_CONNECTION], "is down, or gossipd is hung."),  # its queue may be full
+    ],
+)
+def test_a_hung_process_is_told_from_a_lost_host(failures: list[RequestFailure], meaning: str) -> None:
+    world = NodeHarness()
+    world.admit(A, B)
+    world.lose(A, failures[0])
+    for failure in failures[1:]:
+        world.node.connect(A, world.now)
+        world.fail(A, failure)
+    view = world.node.views.tombstone(A, world.now)
+    assert view is not None and describe_condition(view).meaning.endswith(meaning)
