@@ -5,8 +5,8 @@ cause is reported once: hosts that went down in the same way at about the same t
 hosts on which the same health check fails. A failure domain is a tag value or subnet, such as `rack b`, that
 several affected hosts share and no surviving host has.
 
-A host that refuses connections is up, and only gossipd on it is down. If a host does not respond at all,
-this node cannot tell a crash from a partition. `outage_text.py` turns outages into sentences.
+A host that refuses or accepts connections is up, and only gossipd on it is down. If a host does not respond
+at all, this node cannot tell a crash from a partition. `outage_text.py` turns outages into sentences.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from gossip.core.wire.problem_names import parse_problem_name
 
 NO_RESPONSE_REASONS = ("timeout", "unreachable")  # failure reasons when the host sent nothing back
 _REFUSED: Final = "refused"  # the host is up, but no process listens
+_NO_WAY_OUT_REASONS: Final = ("eperm", "eacces", "enetdown", "ehostdown")  # this host's firewall or link
 _GROUP_WINDOW_S = 20.0  # problems that begin within this time of each other form one outage
 _PARTITION_WINDOW_S = 60.0  # members that stop responding within this time may have one cause
 _MAY_RUN: Final = "The hosts may still be running."
@@ -118,8 +119,8 @@ def group_outages(
 ) -> list[Outage]:
     """Group problems into outages: hosts that are down, newest first, then checks, most widespread first.
 
-    `is_isolated` means that the `alive` hosts may be the partitioned side. All hosts that are down then form
-    a single outage of the kind PARTITIONED. May yield.
+    `is_isolated` means that the `alive` hosts may be the partitioned side. The hosts that stopped responding
+    together then form the first outage, of the kind PARTITIONED. May yield.
     """
     problems = sorted(in_slices(problems), key=lambda each: (each.since, each.host.entry.address.sort_key))
     if not problems:
@@ -134,7 +135,8 @@ def group_outages(
     live = [view for view in known.values() if not view.tombstone_status]
     census = DomainCensus(live)
     outages = []
-    for group in in_slices(_group_problems(problems, is_isolated=is_isolated)):
+    partition = _find_partition(problems, wall) if is_isolated else []
+    for group in in_slices(_group_problems(problems, partition)):
         first = group[0]
         hosts = [each.host for each in group]
         hosts.sort(
@@ -161,7 +163,7 @@ def group_outages(
             reasons = [member_text.describe_condition(hosts[0]).note]
         if first.check:
             kind = OutageKind.UNHEALTHY
-        elif is_isolated:
+        elif group is partition:
             kind = OutageKind.PARTITIONED
         else:
             kind = _classify_outage(outage)
@@ -175,8 +177,35 @@ def find_ambiguous_names(named: Iterable[tuple[str | None, str]]) -> set[str]:
     return {name for name, number in names.items() if name and number > 1}
 
 
-def _group_problems(problems: Sequence[HostProblem], *, is_isolated: bool) -> list[list[HostProblem]]:
+def _find_partition(problems: Sequence[HostProblem], wall: float) -> list[HostProblem]:
+    """Return the problems that a partition explains, oldest first: the largest recent group of silent hosts.
+
+    The time counts as well as the symptom. A host that crashed an hour before the partition is as silent as
+    the others now, but it must neither date the partition nor be expected back when the network heals.
+    """
+    silent = []
+    for each in in_slices(problems):
+        view = each.host
+        if each.check:
+            continue
+        if _is_unresponsive(view) or view.blacklisted in _NO_WAY_OUT_REASONS:
+            death = HostProblem(view, wall - (view.tombstone_age_s or 0.0))
+            silent.append(death if each.is_flapping else each)
+        elif view.tombstone_status is None and not each.is_flapping:  # an alert reports its return
+            silent.append(each)
+    silent.sort(key=lambda each: each.since)
+    groups: list[list[HostProblem]] = []
+    for each in silent:
+        if not groups or each.since - groups[-1][-1].since >= _GROUP_WINDOW_S:
+            groups.append([])
+        groups[-1].append(each)
+    recent = [group for group in groups if silent[-1].since - group[-1].since < _PARTITION_WINDOW_S]
+    return max(reversed(recent), key=len, default=[])
+
+
+def _group_problems(problems: Sequence[HostProblem], partition: list[HostProblem]) -> list[list[HostProblem]]:
     """Return the problems of each outage, in the order of `group_outages`. `problems` are oldest first."""
+    partitioned = {each.host.host_id for each in partition}
     lost: list[list[HostProblem]] = []
     latest: dict[object, list[HostProblem]] = {}  # the last group of each symptom
     checks: dict[str, list[HostProblem]] = {}
@@ -184,12 +213,16 @@ def _group_problems(problems: Sequence[HostProblem], *, is_isolated: bool) -> li
         if each.check:
             checks.setdefault(each.check, []).append(each)
             continue
-        symptom = None if is_isolated else _read_symptom(each)
+        if each.host.host_id in partitioned:
+            continue
+        symptom = _read_symptom(each)
         group = latest.get(symptom)
-        if group is None or (not is_isolated and each.since - group[-1].since >= _GROUP_WINDOW_S):
+        if group is None or each.since - group[-1].since >= _GROUP_WINDOW_S:
             group = latest[symptom] = []
             lost.append(group)
         group.append(each)
+    if partition:
+        lost.append(partition)
     return [*reversed(lost), *sorted(checks.values(), key=len, reverse=True)]
 
 
@@ -198,7 +231,8 @@ def _read_symptom(problem: HostProblem) -> object:
     if problem.is_flapping:
         return OutageKind.FLAPPING
     view = problem.host
-    return view.status == "misbehaving", view.status == "left", view.blacklisted == _REFUSED
+    is_hung = view.accepts_connections is True
+    return view.status == "misbehaving", view.status == "left", view.blacklisted == _REFUSED, is_hung
 
 
 def _classify_outage(outage: Outage) -> OutageKind:
@@ -301,12 +335,13 @@ def filter_overdue(absent: Iterable[MemberView], after_s: float) -> list[MemberV
 
 
 def filter_unresponsive(tombstones: Iterable[MemberView]) -> list[MemberView]:
-    """Return the dead members that timed out or had no route. Their hosts may still be up."""
-    return [
-        view
-        for view in tombstones
-        if view.tombstone_status == "dead" and view.blacklisted in NO_RESPONSE_REASONS
-    ]
+    """Return the dead members whose hosts send nothing back. Those hosts may still be up."""
+    return [view for view in tombstones if _is_unresponsive(view)]
+
+
+def _is_unresponsive(view: MemberView) -> bool:
+    is_silent = view.blacklisted in NO_RESPONSE_REASONS and not view.accepts_connections
+    return view.tombstone_status == "dead" and is_silent
 
 
 def is_probably_isolated(alive_count: int, tombstones: Iterable[MemberView]) -> bool:

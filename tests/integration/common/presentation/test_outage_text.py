@@ -393,3 +393,48 @@ def test_an_ambiguous_name_comes_with_the_address() -> None:
 )
 def test_a_name_keeps_its_case_at_the_start_of_a_sentence(found, sentence):
     assert summarize_page(Node(found), WALL).detail[0] == sentence
+
+
+CUT = dead(*range(7, 13))
+
+
+@pytest.mark.parametrize(
+    "unrelated",
+    [
+        dead(6, why="refused", ago_s=AGO_S + 30),
+        dead(6, why="refused", ago_s=AGO_S + 1),
+        dead(6, why="refused", ago_s=60),
+        dead(6, ago_s=AGO_S + 30),
+        dead(6, ago_s=AGO_S - 30),
+        dead(6, ago_s=90_000),
+        dead(6, accepts_connections=True),
+        [replace(view, status="misbehaving") for view in dead(6, why="misbehaving", ago_s=AGO_S + 5)],
+        [make_host(6, flapping_s=AGO_S + 100)],
+    ],
+    ids=count(),
+)
+def test_a_partition_has_neither_the_date_nor_the_host_of_another_failure(
+    monkeypatch: pytest.MonkeyPatch, unrelated: list[MemberView]
+) -> None:
+    monkeypatch.setattr(show, "time", lambda: WALL)
+    node = Node([*unrelated, *CUT])
+    partition, other = read_cluster_state(node, WALL).outages
+    assert (partition.kind, partition.since) == ("silent", WALL - AGO_S)
+    assert [view.name for view in partition.hosts] == [view.name for view in CUT]
+    assert [view.name for view in other.hosts] == ["m6"]
+    for text in (format_alert(node), read_outages_in_status(node), summarize_page(node, WALL).headline):
+        assert f"unable to reach 6 other hosts {T}" in text
+
+
+def test_a_flapping_host_behind_a_partition_does_not_date_it() -> None:
+    node = Node([*dead(6, ago_s=10, flapping_s=200.0), *dead(*range(7, 13), ago_s=10)])
+    (partition,) = read_cluster_state(node, WALL).outages
+    assert (partition.since, len(partition.hosts)) == (WALL - 10, 7)
+
+
+@pytest.mark.parametrize("numbers", [range(5, 9), range(5, 13)], ids=["a rack", "most hosts"])
+def test_hung_processes_are_not_blamed_on_the_network(numbers: range) -> None:
+    node = Node(dead(*numbers, accepts_connections=True))
+    status = "".join(run_command(node, "status").lines)
+    assert "restart gossipd" in status and "network" not in status
+    assert "gossipd is frozen or hung" in run_command(node, "explain 10.0.0.5:5001").lines[1]
