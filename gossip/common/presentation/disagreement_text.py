@@ -6,15 +6,22 @@ from collections.abc import Sequence
 
 from gossip.common.presentation.member_text import join_with_and
 from gossip.core.text import format_count, printable
-from gossip.core.views.disagreement import Disagreement, LivenessSurvey, find_disagreements
+from gossip.core.views.disagreement import Disagreement, LivenessSurvey, TableFlaw, find_disagreements
 from gossip.core.wire.address import Address
 
 _MAX_LISTED_DISAGREEMENTS = 10
 _MAX_NAMED_NODES = 5
+_FLAWS = {
+    TableFlaw.INVALID: "an invalid table",
+    TableFlaw.INCOMPLETE: "an incomplete table",
+    TableFlaw.EMPTY: "a table without any other member",
+    TableFlaw.CONTRADICTORY: "a table that contradicts most members' own records",
+    TableFlaw.DISTRUSTED: "false information recently",
+}
 
 
 def describe_survey(survey: LivenessSurvey) -> list[str]:
-    """Return sentences on the disagreements, or on the agreement, and on peers that did not reply."""
+    """Return sentences on the disagreements, or on the agreement, and on peers without a vote."""
     found = find_disagreements(survey)
     own = _format_node(survey, survey.own)
     number = len(survey.alive_by_peer)
@@ -25,17 +32,19 @@ def describe_survey(survey: LivenessSurvey) -> list[str]:
     elif len(found) > _MAX_LISTED_DISAGREEMENTS:
         lines.append(f"Views differ on {len(found) - _MAX_LISTED_DISAGREEMENTS} more.")
     elif not number:
-        lines = ["No other member responded."]
+        lines = ["No other member sent a usable table." if survey.flaws else "No other member responded."]
     elif not found and number == 1:
         lines = [f"{_format_nodes(survey, list(survey.alive_by_peer))} agrees with {own}."]
     elif not found:
-        others = (
-            f"All {number} other members"
-            if number == survey.peer_count
-            else f"The {number} members that responded"
-        )
+        others = f"The {number} members {_describe_voters(survey)}"
+        if number == survey.peer_count:
+            others = f"All {number} other members"
         lines = [f"{others} agree with {own}."]
-    asked = len(survey.alive_by_peer) + len(survey.unresponsive)
+    for flaw, what in _FLAWS.items():
+        if senders := [peer for peer, each in survey.flaws.items() if each is flaw]:
+            verb = "is" if len(senders) == 1 else "are"
+            lines.append(f"{_format_nodes(survey, senders)} sent {what}, and {verb} not counted.")
+    asked = number + len(survey.flaws) + len(survey.unresponsive)
     if survey.unresponsive:
         lines.append(f"{_format_nodes(survey, survey.unresponsive)} did not respond.")
     if asked < survey.peer_count:
@@ -46,13 +55,19 @@ def describe_survey(survey: LivenessSurvey) -> list[str]:
 def _describe_disagreement(survey: LivenessSurvey, each: Disagreement) -> str:
     """Describe a disagreement, minority first. A large side is counted instead of named."""
     few, many = sorted((each.alive, each.dead), key=len)
-    what, other = ("alive", "dead") if few is each.alive else ("dead", "alive")
+    is_misbehaving = each.subject in survey.banned or each.subject in survey.flaws
+    removed = "blacklisted" if is_misbehaving else "dead"
+    what, other = ("alive", removed) if few is each.alive else (removed, "alive")
     see = "sees" if len(few) == 1 else "see"
     rest = f"{_format_nodes(survey, many)} {'sees' if len(many) == 1 else 'see'} it as {other}"
     if len(many) > _MAX_NAMED_NODES:
         with_own = f", including {_format_node(survey, survey.own)}," if survey.own in many else ""
-        rest = f"The {len(many)} other members that responded{with_own} see it as {other}"
+        rest = f"The {len(many)} other members {_describe_voters(survey)}{with_own} see it as {other}"
     return f"{_format_nodes(survey, few)} {see} {_format_node(survey, each.subject)} as {what}. {rest}."
+
+
+def _describe_voters(survey: LivenessSurvey) -> str:
+    return "with a usable table" if survey.flaws else "that responded"
 
 
 def _format_nodes(survey: LivenessSurvey, nodes: Sequence[Address]) -> str:

@@ -2,16 +2,30 @@
 
 The caller pulls the tables of some peers and builds a `LivenessSurvey`. Since each node detects failures for
 itself, a difference between the tables points to a broken link, a partition or a malicious member.
+
+A table shows a death only by omitting the member. So a garbled or truncated table would seem to declare the
+whole cluster dead, and a table with a `TableFlaw` gets no vote.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence, Set
+from enum import StrEnum
 from typing import NamedTuple
 
 from msgspec import Struct
 
 from gossip.core.wire.address import Address
+
+
+class TableFlaw(StrEnum):
+    """Why a peer's table says nothing about who is alive. `disagree --json` has the values."""
+
+    INVALID = "invalid"
+    INCOMPLETE = "incomplete"
+    EMPTY = "empty"  # it lists no other node that this node knows
+    CONTRADICTORY = "contradictory"  # most of its entries differ from what those members have announced
+    DISTRUSTED = "distrusted"  # its sender has recently sent false information
 
 
 class LivenessSurvey(Struct, frozen=True):
@@ -20,9 +34,11 @@ class LivenessSurvey(Struct, frozen=True):
     own: Address
     alive: Mapping[Address, str]  # names by address, in this node's view and including itself
     dead: Mapping[Address, str]
-    alive_by_peer: Mapping[Address, Set[Address]]  # the members listed by each peer that replied
+    alive_by_peer: Mapping[Address, Set[Address]]  # the members listed in each table without a flaw
     unresponsive: Sequence[Address]  # peers that were asked but did not reply
     peer_count: int  # how many peers could have been asked
+    flaws: Mapping[Address, TableFlaw] = {}  # of the other tables that arrived
+    banned: Set[Address] = frozenset()  # the nodes in `dead` that misbehaved or were blocked
 
     def count_agreeing(self, subject: Address) -> int:
         """Count the peers, other than `subject`, that agree with this node about `subject`."""

@@ -192,7 +192,8 @@ def _disagree(node: NodeApi, args: list[str], *, json: bool = False) -> CommandR
         return CommandResult(tuple(describe_survey(survey)))
     fields = {
         "others": survey.peer_count,
-        "answered": [*map(str, survey.alive_by_peer)],
+        "answered": [*map(str, (*survey.alive_by_peer, *survey.flaws))],
+        "ignored": [{"address": str(peer), "reason": flaw} for peer, flaw in survey.flaws.items()],
         "silent": [*map(str, survey.unresponsive)],
         "differences": [
             {"address": str(subject), "alive": [*map(str, alive)], "dead": [*map(str, dead)]}

@@ -9,11 +9,11 @@ from collections.abc import Mapping
 from random import sample
 
 from gossip.common.util.slices import enable_time_slicing, in_slices
-from gossip.core.views.disagreement import LivenessSurvey
-from gossip.core.views.inspection import LineSubject
-from gossip.core.views.models import filter_former_members
-from gossip.core.wire.address import Address, try_parse_address
-from gossip.core.wire.reply import TRUNCATING_ENDS
+from gossip.core.views.disagreement import LivenessSurvey, TableFlaw
+from gossip.core.views.inspection import OK, LineSubject, TableInspection
+from gossip.core.views.models import MemberView, filter_former_members
+from gossip.core.wire.address import Address
+from gossip.core.wire.reply import TRUNCATING_ENDS, ReplyEnd
 from gossip.server.api import NodeApi, TableReadResult
 from gossip.server.commands.registry import CommandError
 
@@ -32,45 +32,88 @@ def survey_members(node: NodeApi) -> LivenessSurvey:
 
     own, *others = node.members()
     sample_size = min(SURVEY_PEERS_MAX, 1 + _LINES_MAX // (len(others) + 1), len(others))
-    asked = [view.entry.address for view in sample(others, sample_size)]
-    alive = {view.entry.address: view.name or "" for view in (own, *others)}
-    parsed = {str(address).encode("ascii"): address for address in in_slices(alive)}
+    asked = sample(others, sample_size)
+    former = [
+        view
+        for view in filter_former_members(node.blacklist())
+        if view.tombstone_status != "left" and not view.displaced
+    ]
+    known = {view.address.encode("ascii"): view for view in in_slices((*former, own, *others))}
 
-    def ask(member: Address) -> frozenset[Address] | None:
+    def ask(peer: MemberView) -> frozenset[Address] | TableFlaw | None:
         enable_time_slicing()
         try:
-            return _listed_addresses(node.read_table(member), parsed)
+            return _read_vote(peer, node.read_table(peer.entry.address), known)
         except CommandError:  # it has just departed, and the client may only read
             return None
 
     pool = Pool(_CONCURRENT_PULLS)
     try:
-        tables = dict(zip(asked, pool.map(ask, asked), strict=True))
+        votes = {peer.entry.address: vote for peer, vote in zip(asked, pool.map(ask, asked), strict=True)}
     finally:
         pool.kill()  # in case the caller was interrupted
     return LivenessSurvey(
-        own.entry.address,
-        alive,
-        {
-            view.entry.address: view.name or ""
-            for view in filter_former_members(node.blacklist())
-            if view.tombstone_status != "left" and not view.displaced
-        },
-        {address: listed for address, listed in tables.items() if listed is not None},
-        [address for address, listed in tables.items() if listed is None],
-        len(others),
+        own=own.entry.address,
+        alive={view.entry.address: view.name or "" for view in (own, *others)},
+        dead={view.entry.address: view.name or "" for view in former},
+        alive_by_peer={peer: vote for peer, vote in votes.items() if isinstance(vote, frozenset)},
+        unresponsive=[peer for peer, vote in votes.items() if vote is None],
+        peer_count=len(others),
+        flaws={peer: vote for peer, vote in votes.items() if isinstance(vote, TableFlaw)},
+        banned={view.entry.address for view in former if view.tombstone_status != "dead"},
     )
 
 
-def _listed_addresses(result: TableReadResult, parsed: Mapping[bytes, Address]) -> frozenset[Address] | None:
-    """Return the addresses in a peer's table, or None if the read failed or was truncated.
+def _read_vote(
+    peer: MemberView, result: TableReadResult, known: Mapping[bytes, MemberView]
+) -> frozenset[Address] | TableFlaw | None:
+    """Return the known nodes that a peer's table lists, or the table's flaw, or None if the read failed.
 
-    `parsed` maps the encoded addresses of known members to their `Address`, which saves parsing them again.
+    `known` has the current and former members, by encoded address.
     """
-    if result.inspection is None or result.end in TRUNCATING_ENDS:
+    table = result.inspection
+    if table is None:
         return None
-    verdicts = in_slices(result.inspection.verdicts)
-    entries = (each.line for each in verdicts if each.subject is not LineSubject.NOBODY)
-    named = (line.partition(b",")[0] for line in entries if not line.startswith(b"#"))
-    found = (parsed.get(text) or try_parse_address(text.decode("ascii")) for text in named)
-    return frozenset(filter(None, found))
+    if result.end in TRUNCATING_ENDS:
+        return TableFlaw.INCOMPLETE
+    # An honest peer with a fast clock has a rejected entry of its own, and still a view worth comparing.
+    has_own_line = any(each.subject is LineSubject.PEER for each in table.verdicts)
+    if not has_own_line or table.rejection in ("cluster_mismatch", "rejected_lines"):
+        return TableFlaw.INVALID
+    if _is_cut_short(peer, table, result.end):
+        return TableFlaw.INCOMPLETE
+    if peer.is_distrusted:
+        return TableFlaw.DISTRUSTED
+    listed = set()
+    contradicted = set()
+    for verdict in in_slices(table.verdicts):
+        view = known.get(verdict.line.partition(b",")[0])
+        if view is None or verdict.subject not in (LineSubject.THIS_NODE, LineSubject.OTHER):
+            continue
+        listed.add(view.entry.address)
+        if verdict.finding == OK and _contradicts(verdict.line, view):
+            contradicted.add(view.entry.address)
+    if not listed:
+        return TableFlaw.EMPTY
+    if len(contradicted) > max(1, len(listed) // 2):  # a few may be changes that are still spreading
+        return TableFlaw.CONTRADICTORY
+    return frozenset({peer.entry.address, *listed})
+
+
+def _contradicts(line: bytes, view: MemberView) -> bool:
+    """Return whether a valid entry claims a newer state than a live member has announced to this node."""
+    _, timestamp, state = line.split(b",")
+    is_current = view.tombstone_status is None and int(timestamp) >= view.entry.timestamp
+    return is_current and int(state) != view.entry.state
+
+
+def _is_cut_short(peer: MemberView, table: TableInspection, end: str) -> bool:
+    """Return whether a table with at least one line stops before its end.
+
+    gossipd sends whole, valid lines and then closes the connection. Pygossip promises neither.
+    """
+    is_legacy_peer = peer.started is None
+    if is_legacy_peer:
+        return False
+    last = table.verdicts[-1]
+    return end == ReplyEnd.QUIET or (last.is_refused and last.subject is LineSubject.NOBODY)

@@ -144,7 +144,7 @@ def test_the_cluster_feed_sends_all_hosts_then_differences_then_heartbeats(
 
 def test_a_browser_can_ask_where_members_disagree() -> None:
     node = FakeNodeApi()
-    node.tables[PEER] = f"{PEER},1630281124,1\n".encode()  # it doesn't list this node
+    node.tables[PEER] = f"{PEER},1630281124,1\n{OWN},1630281124,3\n".encode()
     node.history.append("joined", PEER, 1.0)
     told = json.loads(ask(WebSite([node]), "/page/disagree").body)
     assert told == {"lines": [f"{PEER} agrees with {OWN}."], "says": {str(PEER): 0}}

@@ -89,3 +89,30 @@ def test_a_member_that_departs_during_a_read_only_survey_is_no_crash(monkeypatch
     departed = replace(node.explain(PEER), row=None)
     monkeypatch.setattr(node, "explain", lambda host: departed)
     assert survey_members(read_only_node(node)).unresponsive == [PEER]
+
+
+def test_a_banned_member_is_not_called_dead() -> None:
+    fake_node = FakeNodeApi()
+    last = MemberView(str(BAD), 0, 1, 1)
+    fake_node.blocked = [tombstone_view(BAD, "misbehaving", 9.0, 1.0, last=last, status="misbehaving")]
+    fake_node.tables[PEER] = "".join(f"{each},1630281124,1\n" for each in (PEER, OWN, BAD)).encode()
+    assert run_command(fake_node, "disagree").lines == (
+        f"{PEER} sees {BAD} as alive. {OWN} sees it as blacklisted.",
+    )
+
+
+@pytest.mark.parametrize(
+    ("states", "strikes", "ignored"),
+    [("100", 0, []), ("111", 0, ["contradictory"]), ("000", 1, ["distrusted"])],
+)
+def test_a_false_table_gets_no_vote_but_one_with_a_new_state_does(
+    states: str, strikes: int, ignored: list[str]
+) -> None:
+    fake_node = FakeNodeApi()
+    fake_node.others = [MemberView(str(each), 0, 1_630_281_124, 1.0) for each in (B, C, D)]
+    fake_node.others.append(MemberView(str(A), 0, 1_630_281_124, 1.0, strikes=strikes))
+    lines = [f"{each},1630281125,{state}\n" for each, state in zip((A, B, C, D), f"0{states}", strict=True)]
+    fake_node.tables[A] = "".join(lines).encode()
+    survey = json.loads(run_command(fake_node, "disagree --json").lines[0])
+    assert survey["answered"] == [str(A)]
+    assert [each["reason"] for each in survey["ignored"]] == ignored
