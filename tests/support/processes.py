@@ -156,7 +156,11 @@ class Node(Process):
         self.port, self.address = port, f"{host}:{port}"
         self._events: list[Event] = []
         self._read_to = 0
-        super().__init__(home, "--listen", self.address, "--state", str(state), *QUICK, *args, **popen)
+        super().__init__(home, *self.list_first_arguments(state), *args, **popen)
+
+    def list_first_arguments(self, state: int) -> list[str]:
+        """Return the arguments that give the node its address, its state and its timing."""
+        return ["--listen", self.address, "--state", str(state), *QUICK]
 
     @property
     def log_file(self) -> Path:
