@@ -116,9 +116,14 @@ class EventFeed:
         try:
             yield b"retry: 1000\n\n"
             last_spread: ConvergenceView | None = None
+            last_distrusted: list[str] = []
             while True:
                 if viewer.is_behind:
+                    last_distrusted = []
                     yield from self._catch_up(viewer)
+                if (distrusted := self._list_distrusted()) != last_distrusted:
+                    viewer.put(_encode_line("distrust", self._first, {"members": distrusted}))
+                    last_distrusted = distrusted
                 # With several nodes, the browser computes the spread from their logs.
                 spread = self._first.convergence() if len(self._nodes) == 1 else None
                 if spread is not None:
@@ -140,6 +145,21 @@ class EventFeed:
             if not self._viewers:
                 for unsubscribe in self._unsubscribers:
                     unsubscribe()
+
+    def _list_distrusted(self) -> list[str]:
+        """Return the members that the Hosts page calls misbehaving. No event marks the end of that state.
+
+        With several nodes, the list is empty, because their own logs show which of them lie.
+        """
+        if len(self._nodes) > 1:
+            return []
+        directory = self._first.directory
+        return directory.remember(
+            "distrusted",
+            directory.revision,
+            lambda: [view.address for view in directory.list_everyone() if view.is_distrusted],
+            lambda addresses: sum(map(len, addresses)),
+        )
 
     def _catch_up(self, viewer: Viewer) -> Iterator[bytes]:
         """Yield the history, a snapshot of each node, and the lines logged while the snapshots were taken."""

@@ -11,6 +11,7 @@ import { utc } from "./time.js";
 
 const RECONNECT_MS = 2000; // similar to the browser's own reconnection delay
 const RENDER_MS = 80; // minimum interval between text updates
+const REPORT_MS = 2000; // the selected member's report also changes without a log line, as when a strike expires
 const TEXT_WIDTH = 240; // pixels needed by the text in the centre of the ring
 const PACES = [0.2, 0.5, 1, 3, 10];
 const STATUS = {
@@ -20,6 +21,7 @@ const STATUS = {
   drained: "drained",
   suspect: "suspected (not responding)",
   liar: "lying",
+  distrusted: "misbehaving (sent false information)",
   misbehaving: "blacklisted for misbehaving",
   dead: "dead",
   left: "has left",
@@ -110,8 +112,9 @@ function renderText() {
   if (statuses.dead) parts.push(`${statuses.dead} dead`);
   if (statuses.left) parts.push(`${statuses.left} left`);
   if (statuses.unreachable) parts.push(`${statuses.unreachable} unreachable`);
-  const liars = (statuses.liar ?? 0) + (statuses.misbehaving ?? 0);
-  if (liars) parts.push(count(liars, "liar", "liars"));
+  if (statuses.liar) parts.push(count(statuses.liar, "liar", "liars"));
+  if (statuses.distrusted) parts.push(`${statuses.distrusted} misbehaving`);
+  if (statuses.misbehaving) parts.push(`${statuses.misbehaving} blacklisted`);
   if (statuses.invented) parts.push(`${formatNumber(statuses.invented)} invented`);
   if (state.trust === "hearsay") parts.push("trusting hearsay");
   $("summary").textContent = parts.join(" · ");
@@ -194,7 +197,8 @@ function renderMember() {
   }
   const { state: digit, status } = state.appearance(chosen);
   const isHere = MEMBER_STATUSES.includes(status);
-  const sentence = isHere && digit !== null ? `In state ${digit}, ${STATUS[status]}` : STATUS[status];
+  let sentence = isHere && digit !== null ? `In state ${digit}, ${STATUS[status]}` : STATUS[status];
+  if (status === "misbehaving" && chosen.hasLog) sentence += chosen.strategy ? ", and still lying" : ", but honest now";
   $("member-name").textContent = chosen.name ? `${visible(chosen.name)} ${chosen.address}` : chosen.address;
   $("member-status").textContent = sentence[0].toUpperCase() + sentence.slice(1);
   $("chosen-text").textContent = `${visible(chosen.name) || chosen.address}: ${sentence}`;
@@ -236,8 +240,12 @@ async function showMemberReport() {
   const { lines, refusal } = await fetchMemberData(observer, "story");
   if (chosenAddress !== requested.address) return;
   $("story-title").textContent = observer === requested ? "As seen by the node itself" : `As seen from ${state.label(observer)}`;
-  $("story").replaceChildren(...(refusal ? [refusal] : lines).map((line) => element("li", line.trim().replace(/\s{2,}/g, " · "))));
+  const texts = (refusal ? [refusal] : lines).map((line) => line.trim().replace(/\s{2,}/g, " · "));
+  if (texts.join("") === $("story").textContent) return; // keeps a text selection
+  $("story").replaceChildren(...texts.map((text) => element("li", text)));
 }
+
+if (!log) setInterval(() => (reportKey = renderedKey = ""), REPORT_MS);
 
 /** Show the selected member's raw table, with the observer's own belief beside each row. */
 async function readTable() {
@@ -351,7 +359,7 @@ function drawLegend() {
   const colours = theme();
   const signs = [["ok", "healthy; the digit is the node’s state"], ["unhealthy", "unhealthy: a health check fails"], ["drained", "drained"],
     ["starting", "starting"], ["suspect", "suspected (not responding)"], ["dead", "dead"], ["left", "left"],
-    ["unreachable", "unreachable, but reachable by peers"], ["liar", "lying"], ["misbehaving", "blacklisted for misbehaving"],
+    ["unreachable", "unreachable, but reachable by peers"], ["liar", "lying or misbehaving"], ["misbehaving", "blacklisted for misbehaving"],
     ["invented", "invented by a liar; does not exist"]];
   $("legend").replaceChildren(
     ...signs.map(([status, meaning]) => {

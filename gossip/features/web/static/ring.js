@@ -181,7 +181,7 @@ class Ring {
     for (const [node, { x, y }] of places) {
       const { state: digit, status } = state.appearance(node);
       drawMember(ctx, x, y, size, digit, status, colours);
-      if (node.tally.wrong && node.runs && status !== "liar") this.drawWrongShare(ctx, node, x, y, size, colours);
+      if (node.tally.wrong && node.runs && !node.strategy) this.drawWrongShare(ctx, node, x, y, size, colours);
     }
     ctx.font = `12px ${colours.font}`;
     const marked = [chosen, pointed].filter((node) => places.has(node));
@@ -279,6 +279,7 @@ class Ring {
 const DIAMOND = [[0, -1.3], [1.3, 0], [0, 1.3], [-1.3, 0]];
 const CORNERS = {
   liar: DIAMOND,
+  distrusted: DIAMOND,
   misbehaving: DIAMOND,
   unhealthy: [[0, -1.4], [1.3, 0.85], [-1.3, 0.85]],
   drained: [[-0.9, -0.9], [0.9, -0.9], [0.9, 0.9], [-0.9, 0.9]],
@@ -287,7 +288,7 @@ const CORNERS = {
 /** Draw a member: a disc if it is healthy, and a distinct shape for every other status. */
 export function drawMember(ctx, x, y, size, digit, status, colours) {
   const isMember = MEMBER_STATUSES.includes(status);
-  const solid = { liar: colours.wrong, unhealthy: colours.unhealthy, drained: colours.drained }[status];
+  const solid = { liar: colours.wrong, distrusted: colours.wrong, unhealthy: colours.unhealthy, drained: colours.drained }[status];
   const isHollow = !isMember || digit === null || status === "starting";
   ctx.beginPath();
   if (status in CORNERS) {

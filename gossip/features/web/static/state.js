@@ -10,14 +10,17 @@
 //     the history from before the browser connected, oldest first
 //   {event: "spread", node, ts, address, state, timestamp, known, members, took_s}
 //     how many members have the latest state change, as far as the node knows
+//   {event: "distrust", node, ts, members: [address, …]}
+//     the members that have recently sent the node false information, but are not blacklisted
 //   {event: "stage", …}
 //     the state of a demo's controls
 
 import { parseTimestamp } from "./time.js";
 
-const REMOVED = new Set(["dead", "left", "unreachable", "misbehaving", "blocked"]);
+const BANS = new Set(["misbehaving", "blocked"]);
+const REMOVED = new Set(["dead", "left", "unreachable", ...BANS]);
 /** The statuses in `State.appearance` of a node that is a member. */
-export const MEMBER_STATUSES = ["ok", "unhealthy", "starting", "drained", "suspect", "liar"];
+export const MEMBER_STATUSES = ["ok", "unhealthy", "starting", "drained", "suspect", "liar", "distrusted"];
 const SIGNED = "signed, through ";
 const FLIGHTS_MAX = 2000;
 const CHANGES_MAX = 20;
@@ -35,6 +38,14 @@ export function healthOf({ drained, failing, more_failing: more, starting, affec
   return checks.length > 0 ? "ok" : "unhealthy"; // only advisory checks fail, or an older node gave no details
 }
 
+/** Judge the removal of a node that has a log. A lie justifies a ban, but only silence justifies a death. */
+function judgeRemoval(status, { runs, strategy, hasLied }) {
+  if (!runs) return "right";
+  if (!BANS.has(status)) return strategy === "silent" ? "right" : "wrong";
+  if (strategy !== null) return "right";
+  return hasLied ? "late" : "wrong";
+}
+
 /** A node that some log line mentions. If `hasLog`, its own log is available, so its true state is known. */
 class Node {
   constructor(address) {
@@ -47,14 +58,23 @@ class Node {
     this.end = "dead"; // or "left": how the node stopped, if `runs` is false
     this.state = null; // the state that the node itself announced
     this.strategy = null; // the attack strategy, if the node is malicious
-    this.hasLied = false;
+    this.hasLied = false; // stays true after an attack until the last node has readmitted this one
     this.announcements = []; // the latest known [timestamp, state] pairs
     this.beliefs = new Map(); // address → {state, timestamp, status, via, at}
     this.since = null; // when any node first had a belief about this node
     this.believers = 0; // how many nodes have a belief about this node
-    this.suspectedBy = new Set(); // the nodes that suspect this node or have removed it
+    this.suspectedBy = new Set(); // the nodes that suspect this node, or have removed it without a ban
+    this.bannedBy = new Set(); // the nodes that have blacklisted this node for misbehaving
     this.verdicts = new Map(); // Node → the verdict on this node's belief about that Node
     this.tally = { right: 0, late: 0, wrong: 0, none: 0 };
+  }
+
+  /** Record the status that `believer` now has for this node. */
+  noteOpinion(believer, status) {
+    if (status === "ok" || BANS.has(status)) this.suspectedBy.delete(believer);
+    else this.suspectedBy.add(believer);
+    if (status === "misbehaving") this.bannedBy.add(believer);
+    else if (this.bannedBy.delete(believer) && !this.bannedBy.size) this.hasLied = this.strategy !== null;
   }
 
   /** Record that this node announced `state` at `timestamp`. */
@@ -87,6 +107,7 @@ export class State {
     this.hosts = this.ports = new Set(); // of all nodes; valid while `labelVersion` equals `membershipVersion`
     this.labelVersion = 0;
     this.partitioned = new Set(); // the addresses on the far side of a partition
+    this.distrusted = new Set(); // the addresses in the latest "distrust" line
     this.stage = null; // the latest "stage" line; null unless this is a demo
   }
 
@@ -154,14 +175,31 @@ export class State {
 
   /** Return the {state, status} to display: the truth if the node has a log, else the observer's belief. */
   appearance(node) {
-    if (node.hasLog) {
-      const isLiar = node.strategy !== null;
-      const status = !node.runs ? node.end : isLiar ? "liar" : node.suspectedBy.size ? "suspect" : node.health;
-      return { state: node.state, status };
-    }
+    if (node.hasLog) return { state: node.state, status: this.trueStatus(node) };
     if (this.stage) return { state: null, status: "invented" };
     const belief = this.observer?.beliefs.get(node.address);
-    return belief ? { state: belief.state, status: belief.status === "ok" ? node.health : belief.status } : { state: null, status: "unknown" };
+    if (!belief) return { state: null, status: "unknown" };
+    if (belief.status !== "ok") return { state: belief.state, status: belief.status };
+    const isDistrusted = node.health === "ok" && this.distrusted.has(node.address);
+    return { state: belief.state, status: isDistrusted ? "distrusted" : node.health };
+  }
+
+  /**
+   * Return the status of a node that has a log.
+   *
+   * A liar counts as blacklisted once no honest node lists it as a member, and after its attack until all have
+   * readmitted it.
+   */
+  trueStatus(node) {
+    if (!node.runs) return node.end;
+    const isWitness = (one) => one.runs && !one.strategy;
+    const isBanned = [...node.bannedBy].some(isWitness);
+    if (node.strategy !== null) {
+      const isFooled = (one) => isWitness(one) && ["ok", "suspect"].includes(one.beliefs.get(node.address)?.status);
+      return isBanned && ![...this.nodes.values()].some(isFooled) ? "misbehaving" : "liar";
+    }
+    if (isBanned) return "misbehaving";
+    return node.suspectedBy.size ? "suspect" : node.health;
   }
 
   /** Judge one node's belief about another: "right", "late", "wrong", or "none" if it has no belief. */
@@ -172,7 +210,7 @@ export class State {
     const isRemoved = REMOVED.has(belief.status);
     if (!subject.hasLog) return this.stage && !isRemoved ? "wrong" : "right"; // in a demo, every real node has a log
     if (belief.status === "left") return subject.runs ? "late" : "right"; // a node announces its leave before it stops
-    if (isRemoved) return subject.runs && !subject.hasLied ? "wrong" : "right";
+    if (isRemoved) return judgeRemoval(belief.status, subject);
     if (!subject.runs) return "late";
     if (subject.state === null) return "right"; // the subject's log starts too late to tell
     if (belief.state === subject.state) return "right";
@@ -213,8 +251,7 @@ export class State {
     subject.since ??= this.now;
     const belief = node.beliefs.get(address) ?? { state: null, timestamp: 0, status: "ok", via: "", at: 0 };
     node.beliefs.set(address, Object.assign(belief, fields, { at: this.now }));
-    if (belief.status === "ok") subject.suspectedBy.delete(node);
-    else subject.suspectedBy.add(node);
+    subject.noteOpinion(node, belief.status);
     this.recountBelief(node, subject);
     this.version++;
   }
@@ -224,7 +261,7 @@ export class State {
     const subject = this.nodes.get(address);
     if (!node.beliefs.delete(address)) return;
     subject.believers--;
-    subject.suspectedBy.delete(node);
+    subject.noteOpinion(node, "ok");
     this.recountBelief(node, subject);
     this.version++;
     if (!subject.believers && !subject.hasLog) this.remove(subject);
@@ -341,8 +378,10 @@ const HANDLERS = {
     for (const address of [...node.beliefs.keys()]) if (!known.has(address)) state.forget(node, address);
     Object.assign(node, { runs: line.runs, strategy: line.strategy, hasLied: node.hasLied || line.strategy !== null });
     state.trust = line.trust ?? state.trust;
+    state.distrusted.clear(); // a "distrust" line follows if there is any
     for (const [address, digit, timestamp, status, name, tags, health] of line.rows) {
       if (health) state.setHealth(node, address, health);
+      if (status === "misbehaving" && !node.beliefs.has(address)) state.node(address).hasLied = true; // before the page was opened
       if (!state.node(address).hasLog || address === node.address) state.setNameAndTags(state.node(address), name, tags);
       if (address !== node.address) state.setBelief(node, address, { state: digit, timestamp, status, via: "" });
       else if (node.state !== digit || !node.announcements.length) node.announce(digit, timestamp);
@@ -353,6 +392,10 @@ const HANDLERS = {
     state.addChange(line.address, line.state, line.timestamp, node);
     const change = state.changeOf(line.address, line.timestamp, line.state);
     if (change && state.logCount === 1) Object.assign(change, { known: line.known, of: line.members, took: line.took_s });
+  },
+  distrust(state, node, line) {
+    state.distrusted = new Set(line.members);
+    state.version++;
   },
   stage(state, node, line) {
     const isFirst = !state.stage;

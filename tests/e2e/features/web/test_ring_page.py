@@ -30,6 +30,7 @@ from tests.support.processes import (
     free_ports,
     settings,
 )
+from tests.support.setups import SETUPS, Deployment
 from tests.support.terminal.emulator import Terminal
 from tests.support.web.frames import limit_frame_rate
 
@@ -48,10 +49,10 @@ CHANGE = """state => new Promise(done => {
 class Demo:
     """A demo of four nodes, and its page in a browser."""
 
-    def __init__(self, home: Path, browser: Browser) -> None:
+    def __init__(self, home: Path, browser: Browser, *options: str) -> None:
         self.ports = free_ports(4)
         listen = f"{HOST}:{self.ports[0]}"
-        demo = ("demo", "--nodes", "4", "--change-every-s", "0", "--listen", listen)
+        demo = ("demo", "--nodes", "4", "--change-every-s", "0", "--listen", listen, *options)
         self.terminal = Terminal(
             home, (*GOSSIPD, *demo, *QUICK, *settings(suspicion__refused_s=0.3, suspicion__silent_s=0.6))
         )
@@ -130,12 +131,64 @@ def test_a_partition_makes_both_sides_wrong_about_each_other(demo: Demo) -> None
     demo.sees("#tally", "12 of 12 entries are correct")
 
 
-def test_a_lie_begins_on_the_page_and_is_seen_there(demo: Demo) -> None:
+@pytest.fixture(params=SETUPS)
+def deployment(request: pytest.FixtureRequest, tmp_path: Path, spawn: Spawn) -> Deployment:
+    return Deployment(request.param, tmp_path, spawn)
+
+
+@pytest.fixture
+def own_demo(deployment: Deployment, browser: Browser) -> Iterator[Demo]:
+    """A demo in each setup that no other test shares."""
+    opened = Demo(deployment.home, browser, *deployment.shared_options)
+    yield opened
+    opened.page.close()
+    opened.terminal.close()
+
+
+def test_a_liar_is_shown_as_blacklisted_and_later_judged_like_any_other_node(own_demo: Demo) -> None:
+    demo = own_demo
     demo.choose(4)
     demo.page.select_option("#attack", "garbage")
-    demo.sees("#member-status", re.compile("In state ., lying"))
     demo.sees("#news", re.compile("db-1 sent false data"))
     demo.sees("#news", re.compile("db-1 was blacklisted for misbehaving"))
+    demo.sees("#member-status", "Blacklisted for misbehaving, and still lying")
+    demo.sees("#summary", "3 members · 1 blacklisted")
+    demo.page.select_option("#attack", "")
+    demo.sees("#member-status", re.compile("In state ., alive"))
+    demo.sees("#tally", "12 of 12 entries are correct")
+    demo.page.click("text=Partition the network")
+    demo.sees("#tally", "4 of 12 entries are correct, 8 wrong")
+    demo.sees("#news", re.compile("wrongly believes? that db-1 is dead"))
+
+
+def test_the_report_on_a_forger_follows_its_observer(own_demo: Demo) -> None:
+    own_demo.choose(4)
+    own_demo.sees("#story", re.compile("has been healthy"))
+    own_demo.page.select_option("#attack", "forge")
+    own_demo.sees("#member-status", re.compile("lying"))
+    own_demo.sees("#story", re.compile(r"^db-1 \S+ (is misbehaving|has been blacklisted)"))
+
+
+def test_the_ring_of_one_node_shows_a_distrusted_member_until_it_is_trusted(
+    deployment: Deployment, browser: Browser
+) -> None:
+    (port,) = free_ports(1)
+    lenient = settings(
+        attention__distrust_s=10, blacklist__strike_decay_s=10, blacklist__strikes_to_blacklist=100
+    )
+    *others, liar = deployment.start_cluster(*QUICK, *lenient, size=3)
+    node = deployment.start_node(
+        "--join", others[0].address, *QUICK, *lenient, *settings(http__listen=f":{port}")
+    )
+    node.wait_event("http_opened")
+    with browser.new_page() as page:
+        limit_frame_rate(page)
+        page.goto(f"http://{HOST}:{port}/?ring")
+        expect(page.locator("#summary")).to_have_text("4 members")
+        liar.run("adversary", "forge")
+        expect(page.locator("#summary")).to_have_text("4 members · 1 misbehaving")
+        liar.run("N")
+        expect(page.locator("#summary")).to_have_text("4 members")
 
 
 def test_the_page_logs_no_errors_and_contacts_no_other_origin(demo: Demo) -> None:
@@ -274,6 +327,34 @@ def test_the_reducer_knows_who_is_wrong(demo: Demo) -> None:
         """,
     )
     assert found == ["none", "right", "late", "wrong", 1, "right", 2, 3, "wrong", "right", 0]
+
+
+def test_the_reducer_follows_a_liar_from_its_attack_to_its_readmission(demo: Demo) -> None:
+    found = in_browser(
+        demo.page,
+        """
+        for (const node of [A, B]) line(node, "member_added", { member: C, state: 1, timestamp: 10 });
+        const steps = [
+            [C, "adversary_set", { strategy: "garbage" }],
+            [A, "member_blacklisted", { reason: "misbehaving" }],
+            [B, "member_blacklisted", { reason: "misbehaving" }],
+            [C, "adversary_set", { strategy: null }],
+            [B, "member_forgiven", { state: 1 }],
+            [A, "member_forgiven", { state: 1 }],
+            [A, "member_blacklisted", { reason: "timeout" }],
+            [A, "member_blacklisted", { reason: "misbehaving" }],
+        ];
+        return steps.map(([node, event, fields]) => {
+            line(node, event, { member: C, ...fields });
+            return `${state.appearance(state.node(C)).status} ${verdict(A, C)}`;
+        });
+        """,
+    )
+    assert found == [
+        *("liar right", "liar right", "misbehaving right"),
+        *("misbehaving late", "misbehaving late", "ok right"),
+        *("suspect wrong", "misbehaving wrong"),
+    ]
 
 
 def test_the_last_of_two_changes_in_one_second_counts(demo: Demo) -> None:
