@@ -8,32 +8,29 @@ from pathlib import Path
 import pytest
 
 from tests.support.processes import Spawn, settings
-from tests.support.setups import SETUPS, Deployment
+from tests.support.setups import SETUPS, Deployment, wait_for_all
 
 FLAW_BY_ATTACK = {
-    "garbage": "invalid",
     "truncate": "incomplete",
     "drip": "incomplete",
     "endless": "incomplete",
     "mute": "empty",
     "replay": "empty",
-    "forge": "contradictory",
 }
 
 
 @pytest.mark.parametrize("setup", SETUPS)
 def test_a_liars_table_declares_nobody_dead(setup: str, tmp_path: Path, spawn: Spawn) -> None:
-    """The nodes run no rounds, so that none of them blacklists the liar before the survey."""
-    patient = settings(gossip__interval_s=3600, pull__pull_timeout_s=60)
+    patient = settings(gossip__interval_s=3600, pull__pull_timeout_s=60)  # no round pulls from the liar
     observer, *_, liar = Deployment(setup, tmp_path, spawn).start_cluster(*patient)
-    assert observer.run("disagree") == ["All 5 other members agree with n1."]
+    wait_for_all([observer], lambda node: node.ask("disagree") == ["All 5 other members agree with n1."])
     for attack, flaw in FLAW_BY_ATTACK.items():
         liar.run("adversary", attack)
         survey = json.loads(observer.run("disagree", "--json")[0])
         assert survey["ignored"] == [{"address": liar.address, "reason": flaw}], attack
         assert not survey["differences"], attack
-    liar.run("adversary", "garbage")
-    assert observer.run("disagree") == [
-        "The 4 members with a usable table agree with n1.",
-        "n6 sent an invalid table, and is not counted.",
-    ]
+    for attack in ("forge", "garbage"):  # these earn strikes, so the liar may be distrusted or banned by now
+        liar.run("adversary", attack)
+        survey = json.loads(observer.run("disagree", "--json")[0])
+        assert {each["address"] for each in survey["differences"]} <= {liar.address}, attack
+        assert "dead" not in "".join(observer.run("disagree")), attack

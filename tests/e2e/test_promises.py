@@ -185,7 +185,7 @@ def test_the_shell_in_a_terminal(deployment: Deployment) -> None:
         screen.wait_line(rf".*{nodes[0].address}.* --> 7.*")
         screen.wait(lambda: screen.prompt() == "")
         screen.type(f"expl{TAB}")
-        screen.wait(lambda: screen.prompt() == "explain")
+        screen.wait(lambda: screen.prompt() == "explain ADDRESS")  # with a hint for the argument
         screen.type("n1\r")
         screen.wait_line(rf"n1 \({nodes[0].address}\) has been healthy .*")
         screen.wait(lambda: screen.prompt() == "")

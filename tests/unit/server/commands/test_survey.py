@@ -116,3 +116,14 @@ def test_a_false_table_gets_no_vote_but_one_with_a_new_state_does(
     survey = json.loads(run_command(fake_node, "disagree --json").lines[0])
     assert survey["answered"] == [str(A)]
     assert [each["reason"] for each in survey["ignored"]] == ignored
+
+
+def test_garbage_is_named_and_declares_nobody_dead() -> None:
+    fake_node = FakeNodeApi()
+    fake_node.others.append(MemberView(str(B), 0, 1_630_281_124, 1.0))
+    fake_node.tables[B] = "".join(f"{each},1630281120,0\n" for each in (B, PEER, OWN)).encode()
+    fake_node.tables[PEER] = b"Gossiping something adversarial:)\n"
+    assert run_command(fake_node, "disagree").lines == (
+        f"{B} agrees with {OWN}.",
+        f"{PEER} sent an invalid table, and is not counted.",
+    )
