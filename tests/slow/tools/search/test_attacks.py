@@ -55,11 +55,11 @@ def test_the_search_finds_no_violation(seed: int) -> None:
 
 def test_a_node_that_accepts_replayed_acks_is_caught(monkeypatch, capsys):
     monkeypatch.setattr(IndirectProbes, "_matches", lambda *_: True)
-    found = search.find_violation(1, search.generate_steps(1))
+    found = search.find_violation(2, search.generate_steps(2))
     assert found is not None and "after its death" in found.violation
     numbers = ",".join(str(step.number) for step in found.steps)
-    assert found.text.endswith(f"python -m tools.search --seed 1 --seeds 1 --steps {numbers}")
-    assert search.main(["--seed", "1", "--steps", numbers]) == 1
+    assert found.text.endswith(f"python -m tools.search --seed 2 --seeds 1 --steps {numbers}")
+    assert search.main(["--seed", "2", "--steps", numbers]) == 1
     assert found.violation in "".join(capsys.readouterr()), "a seed always gives the same run"
 
 
