@@ -24,6 +24,7 @@ from gevent.os import nb_read
 from gossip.common.util.exhaustion import exhausted_resource
 from gossip.common.util.stuck_run import KILL_WAIT_S, STUCK_REASON, StuckRun, find_last_run
 from gossip.common.util.system import INITIAL_OPEN_FILES
+from gossip.common.util.termination import GRACE_S, terminate_group
 
 STUCK_POLL_S = 0.1
 _READ_POLL_S = 0.005
@@ -56,11 +57,13 @@ def run_program(
     *,
     keep_tail: bool = False,
     last_run: StuckRun | None = None,
+    grace_s: float = GRACE_S,
 ) -> tuple[str, bytes]:
     """Run a program without a shell, and return an error message ("" on success) and its output.
 
     The output is the first `output_max` bytes of stdout and stderr combined, or the last with `keep_tail`.
-    `stdin` must fit a pipe buffer. On a timeout the program's process group is killed.
+    `stdin` must fit a pipe buffer. On a timeout, or if the calling greenlet is killed, the program's process
+    group gets SIGTERM, and SIGKILL if it still runs after `grace_s`.
     After a normal exit, background children live on but their output is lost.
 
     If `last_run` is stuck, this run first waits up to `timeout_s` for it, and then fails without starting.
@@ -83,19 +86,18 @@ def run_program(
     pid = 0
     part = slice(-output_max, None) if keep_tail else slice(output_max)
     reader = gevent.spawn(_drain_output, read_fd, output, part)
+    is_aborted = False
     try:
-        with Timeout(timeout_s):
-            get_hub().loop.install_sigchld()  # before the end of a quick program
-            pid = _start_with_retries(partial(_spawn, program, environment, stdin, write_fd))
-            ended = _watch_exit(pid)
-            code = ended.get()
+        try:
+            with Timeout(timeout_s):
+                get_hub().loop.install_sigchld()  # before the end of a quick program
+                pid = _start_with_retries(partial(_spawn, program, environment, stdin, write_fd))
+                ended = _watch_exit(pid)
+                problem = _describe_exit(ended.get())
+        finally:
+            if is_aborted := bool(pid) and not ended.ready():
+                terminate_group(pid, ended.ready, gevent.sleep, grace_s)
         last_run.clear()
-        if code > 0:
-            problem = f"exit status {code}"
-        elif code < 0:
-            problem = f"ended by signal {-code}"
-        else:
-            problem = ""
     except Timeout:
         problem = f"took longer than {timeout_s:g} s"
     except OSError as error:
@@ -105,7 +107,7 @@ def run_program(
         is_bad_script = error.errno == errno.ENOENT and shutil.which(program[0])
         problem = f"{program[0]}: {_BAD_SCRIPT if is_bad_script else error.strerror}"
     finally:
-        if pid and not ended.ready():
+        if is_aborted:
             last_run.kill(program[0], pid, ended.ready)
         _close(write_fd)
         reader.kill()
@@ -115,6 +117,13 @@ def run_program(
         if pid and last_run.is_program_stuck:
             ended.wait(KILL_WAIT_S)
     return problem, bytes(output[part])
+
+
+def _describe_exit(code: int) -> str:
+    """Return the error message for an exit status, or "" for success."""
+    if code < 0:
+        return f"ended by signal {-code}"
+    return f"exit status {code}" if code else ""
 
 
 def _wait_for_turn(last_run: StuckRun, timeout_s: float) -> bool:

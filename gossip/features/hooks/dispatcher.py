@@ -14,6 +14,7 @@ from gevent.event import AsyncResult
 from msgspec import convert
 
 from gossip.common.config.hooks import HEALTH_EVENTS, MEMBER_EVENTS, Hook, parse_hook
+from gossip.common.util.termination import LONG_GRACE_S
 from gossip.core import events as ev
 from gossip.core.dissemination.completeness import Awaited
 from gossip.core.host import HostId
@@ -28,7 +29,7 @@ from gossip.features.hooks.write_ahead import WriteAhead
 from gossip.server.log.daemon_events import HookStateDamaged
 from gossip.server.net.queries import QueryError
 
-_KILL_TIMEOUT_S = 1.0  # how long `close` waits for programs to die
+_KILL_TIMEOUT_S = LONG_GRACE_S + 1.0  # how long `close` waits for programs to die
 _POLL_S = 0.25
 
 
@@ -148,7 +149,7 @@ class Hooks:
             runner.is_stopping = True
 
     def close(self) -> None:
-        """Kill the running programs, and log them and the queued runs. A second call logs nothing again."""
+        """End the running programs, and log them and the queued runs. A second call logs nothing again."""
         self.finish()
         greenlets = [*self._resumers, *(each.greenlet for each in (self._runners | self._removed).values())]
         with suppress(Timeout):

@@ -17,6 +17,7 @@ from gossip.common.util.child_process import STUCK_POLL_S, SpawnResourceError, r
 from gossip.common.util.exhaustion import EXHAUSTION_RETRY_S
 from gossip.common.util.password_redaction import redact_passwords
 from gossip.common.util.stuck_run import StuckRun
+from gossip.common.util.termination import LONG_GRACE_S
 from gossip.core import events as ev
 from gossip.core.settings import LiveSettings
 from gossip.core.text import printable
@@ -210,6 +211,7 @@ class HookRunner:
                 timeout_s=timeout_s,
                 output_max=MAX_ANSWER_BYTES,
                 last_run=self._last_run,
+                grace_s=LONG_GRACE_S,
             )
         except GreenletExit:
             self._log_outcome(hook, hook_event, began, "killed because the node is stopping", b"")

@@ -28,6 +28,7 @@ from gevent.event import Event as Flag
 from gevent.os import make_nonblocking, nb_write
 from prompt_toolkit.input.vt100 import cooked_mode
 
+from gossip.common.util.termination import GRACE_S
 from gossip.core.text import describe_error, printable
 from gossip.features.shell.blocking_io import call_in_thread
 from gossip.server.commands.completion import Suggestion
@@ -68,7 +69,7 @@ def redirect_output(lines: Sequence[str], redirection: ParsedLine, *, hosts_node
 
 
 def _pipe_to_command(data: bytes, command: str, *, is_own_job: bool) -> int:
-    """Run a shell command with `data` as its input, and return its status. An interrupt kills the command."""
+    """Run a shell command with `data` as its input, and return its status. An interrupt ends the command."""
     # Unbuffered, because closing a buffered pipe would wait for a command that has stopped reading.
     start = partial(subprocess.Popen, ["sh", "-c", command], stdin=subprocess.PIPE, bufsize=0)
     with start_foreground_job(start) if is_own_job else nullcontext(start()) as process:
@@ -80,7 +81,12 @@ def _pipe_to_command(data: bytes, command: str, *, is_own_job: bool) -> int:
                     data = data[nb_write(pipe.fileno(), data) :]
             return process.wait()
         except KeyboardInterrupt:
-            process.kill()
+            try:
+                process.terminate()
+                with suppress(subprocess.TimeoutExpired):
+                    process.wait(GRACE_S)
+            finally:
+                process.kill()
             raise
 
 

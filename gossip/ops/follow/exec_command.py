@@ -10,10 +10,11 @@ import shlex
 import subprocess
 from collections.abc import Sequence
 from contextlib import suppress
-from time import monotonic
+from time import monotonic, sleep
 
 from gossip.common.util.disk import limit_disk_waits
-from gossip.common.util.stuck_run import KILL_WAIT_S, STUCK_REASON, find_last_run
+from gossip.common.util.stuck_run import KILL_WAIT_S, STUCK_REASON, StuckRun, find_last_run
+from gossip.common.util.termination import LONG_GRACE_S, terminate_group
 from gossip.core.backoff import next_backoff_s
 from gossip.core.text import printable
 from gossip.ops.follow import FollowError
@@ -106,8 +107,20 @@ def run_command(command: Sequence[str], timeout_s: float = _COMMAND_TIMEOUT_S) -
         raise ExecError(command, f"was killed after {timeout_s:g} s") from None
     finally:
         if process.poll() is None:
-            last_run.kill(command[0], process.pid, lambda: process.poll() is not None)
-            with suppress(subprocess.TimeoutExpired):
-                process.wait(KILL_WAIT_S)
+            _end_process(process, command[0], last_run)
     if status:
         raise ExecError(command, f"exited with status {status}", has_exited=True)
+
+
+def _end_process(process: subprocess.Popen[bytes], program: str, last_run: StuckRun) -> None:
+    """End a command and its children: with SIGTERM, and after a grace period with SIGKILL."""
+
+    def has_ended() -> bool:
+        return process.poll() is not None
+
+    try:
+        terminate_group(process.pid, has_ended, sleep, LONG_GRACE_S)
+    finally:
+        last_run.kill(program, process.pid, has_ended)
+    with suppress(subprocess.TimeoutExpired):
+        process.wait(KILL_WAIT_S)
