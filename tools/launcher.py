@@ -23,6 +23,7 @@ _BASELINE_COMMITS: Final = {  # oldest first
     "0.13.0": "a65c9191",
     "0.14.0": "d4577183",
     "0.15.0": "9e268b56",
+    "0.16.0": "82f057d0",
 }
 # The release with which every benchmark compares this checkout: by default, the latest. An earlier one shows
 # whether small losses have added up over several releases.

@@ -1,8 +1,8 @@
 """What programs around gossipd rely on, as one finds it from outside: in help, answers and signatures.
 
-`released/promises.json` records what version 0.15.0 (commit 9e268b56) offers, which includes everything that
-the earlier releases did. To record a release, copy this file into a checkout of that release and run
-`python -m tests.compat.promises > promises.json` there. Never record it from unreleased code.
+`released/promises.json` records what version 0.16.0 (commit 82f057d0) offers. To record a release, copy this
+file into a checkout of that release and run `python -m tests.compat.promises > promises.json` there. Never
+record it from unreleased code.
 
 An offer is a dict of dicts. At the end of each path is a text, which has to stay as it is, or a list of all
 that may come, such as the types of a field. `broken` compares two offers.

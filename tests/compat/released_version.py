@@ -5,8 +5,11 @@ omit the simulator and the web UI. To add a release:
 
     git archive COMMIT gossipd.py gossip config | xz -9 > tests/compat/released/gossipd-COMMIT.tar.xz
 
-Then add its class to `ALL_RELEASED`, record its contract as `promises.py` explains, and empty `ADDITIONS` in
-`test_additions.py`, because the new baseline has those names.
+Then add its class to `ALL_RELEASED`, and its commit to `tools/launcher.py` and `docs/internals/RELEASES.md`.
+Record its contract as `promises.py` explains, and empty `differences.toml` and `ADDITIONS` in
+`test_additions.py`, because it is the new baseline.
+
+Behaviour is compared only with the baseline, `PREVIOUS`. Stored data is opened for `ALL_RELEASED`.
 """
 
 from __future__ import annotations
@@ -151,6 +154,14 @@ class Version0150(Released):
     program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
 
 
+class Version0160(Released):
+    """A node of version 0.16.0."""
+
+    version = "0.16.0"
+    commit = "82f057d0"
+    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
+
+
 ALL_RELEASED = (
     Released,
     LaterReleased,
@@ -165,20 +176,6 @@ ALL_RELEASED = (
     Version0130,
     Version0140,
     Version0150,
+    Version0160,
 )
 PREVIOUS = ALL_RELEASED[-1]
-# The appendix of PROTOCOL.md has rules for "X and earlier", which any older release exercises too. Only
-# these releases and the first send something that neither their predecessors nor their successors do.
-_WITH_OWN_WIRE = (Version051, Version080)
-
-
-def select_live_releases(since: type[Released] = Released) -> list[type[Released]]:
-    """Return the releases to run beside today's code. `since` is the first with the feature under test.
-
-    These are the oldest, the previous one, and those with their own wire behaviour. `ALL_RELEASES=1` in the
-    environment selects all. Tests of stored data must use `ALL_RELEASED` instead.
-    """
-    releases = ALL_RELEASED[ALL_RELEASED.index(since) :]
-    if os.environ.get("ALL_RELEASES"):
-        return list(releases)
-    return [each for each in releases if each in (since, PREVIOUS, *_WITH_OWN_WIRE)]

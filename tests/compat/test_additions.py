@@ -1,4 +1,4 @@
-"""Nothing that a user can set or type is added without a decision, because a release must then keep it."""
+"""Nothing that a user can set or type is added without a decision, because users will rely on it."""
 
 from __future__ import annotations
 
@@ -13,9 +13,7 @@ from tests.support.processes import ROOT
 
 # What the previous release lacks, as `interface_names.py` prints it, and why gossipd needs it.
 # Empty this list when a new release becomes the baseline.
-ADDITIONS: dict[str, str] = {
-    "health word blacklisted": "`status` prints this word, so `members` accepts it as a synonym of `banned`",
-}
+ADDITIONS: dict[str, str] = {}
 
 
 @pytest.fixture(scope="module")
@@ -32,7 +30,7 @@ def current() -> set[str]:
 
 def test_each_addition_is_listed_with_a_reason(released: set[str], current: set[str]) -> None:
     unexplained = sorted(name for name in current - released if not ADDITIONS.get(name))
-    assert not unexplained, f"the scope is frozen; remove these, or give reasons in ADDITIONS: {unexplained}"
+    assert not unexplained, f"remove these, or give reasons in ADDITIONS: {unexplained}"
 
 
 def test_the_list_names_only_additions(released: set[str], current: set[str]) -> None:

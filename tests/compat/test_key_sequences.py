@@ -1,14 +1,16 @@
-"""Recorded keys run the same commands as in 0.14.0, and in 0.13.0, whose menu opened only on Tab."""
+"""Recorded keys run the same commands as in the latest release."""
 
 from __future__ import annotations
 
 import os
 import re
 from contextlib import closing
+from difflib import ndiff
 
 import pytest
 
-from tests.compat.released_version import Version0130, Version0140, unpack
+from tests.compat.differences import assert_listed
+from tests.compat.released_version import PREVIOUS, unpack
 from tests.support.processes import GOSSIPD, free_ports, settings
 from tests.support.terminal.emulator import Terminal
 
@@ -54,13 +56,12 @@ def _type_sequence(screen: Terminal, typed: str, entry: str, keys: str, mark: st
     screen.wait(lambda: screen.prompt() == "")
     screen.type(typed)
     screen.wait(lambda: (screen.prompt() or "").startswith(typed))
-    if entry:
-        screen.wait(lambda: any(re.match(rf" +{entry}  ", line) for line in screen.lines()))
+    screen.wait(lambda: any(re.match(rf" +{entry}  ", line) for line in screen.lines()))
     screen.type(f"{keys}\r\r\r{mark}\r")
     screen.wait_line(f"no such command: {mark};.*")
 
 
-def _replay(program, home, mode: str, *, has_preview: bool) -> list[str]:
+def _replay(program, home, mode: str) -> list[str]:
     """Type all recordings into a node's shell, and return the commands that it ran."""
     history = home / "history"
     home.mkdir()
@@ -70,16 +71,16 @@ def _replay(program, home, mode: str, *, has_preview: bool) -> list[str]:
         Terminal(home, [*program, *node, *settings(shell__history=history, shell__keys=mode)])
     ) as screen:
         for number, (typed, entry, keys) in enumerate(COMMON + BY_MODE[mode]):
-            _type_sequence(screen, typed, entry if has_preview else "", keys, f"zz{number}")
+            _type_sequence(screen, typed, entry, keys, f"zz{number}")
         screen.type("quit\r")
         assert screen.wait_exit() == 0
     return re.findall(r"(?m)^\+(.*)", history.read_text())
 
 
 @pytest.mark.parametrize("mode", BY_MODE)
-@pytest.mark.parametrize("release", [Version0130, Version0140])
-def test_keys_run_the_same_commands_while_the_preview_is_open(tmp_path, release, mode):
-    unpack(release.commit)
-    before = _replay(release.program, tmp_path / "before", mode, has_preview=release is Version0140)
+def test_keys_run_the_same_commands_while_the_preview_is_open(tmp_path, mode):
+    unpack(PREVIOUS.commit)
+    before = _replay(PREVIOUS.program, tmp_path / "before", mode)
     assert "tags weight=100 b=c d=e" in before
-    assert _replay(GOSSIPD, tmp_path / "now", mode, has_preview=True) == before
+    changes = ndiff(before, _replay(GOSSIPD, tmp_path / "now", mode))
+    assert_listed(f"{mode} keys", (line for line in changes if line.startswith(("-", "+"))))

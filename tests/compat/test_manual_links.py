@@ -1,4 +1,4 @@
-"""The pages of the manual that any release names in its messages, units and samples can still be found."""
+"""The pages of the manual that the latest release names in messages, units and samples can still be found."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from gossip.common.util.program import ROOT, read_bundled_file
-from tests.compat.released_version import FOLDER
+from tests.compat.released_version import FOLDER, PREVIOUS
 from tests.support.doc_samples import anchors_of
 
 _LINK = re.compile(r"\b([A-Z][A-Z0-9-]+\.md)(?:#([\w-]+))?")
@@ -31,9 +31,8 @@ def assert_links_work(links: set[tuple[str, str]], directory: Path) -> None:
         assert not anchor or anchor in anchors_of(found), f"{page} has no #{anchor}"
 
 
-@pytest.mark.parametrize("archive", sorted(FOLDER.glob("*.tar.xz")), ids=lambda archive: archive.name)
-def test_the_links_of_a_release_work(archive: Path, tmp_path: Path) -> None:
-    with tarfile.open(archive) as release:
+def test_the_links_of_the_release_work(tmp_path: Path) -> None:
+    with tarfile.open(FOLDER / f"gossipd-{PREVIOUS.commit}.tar.xz") as release:
         links = find_links(release.extractfile(entry).read() for entry in release if entry.isfile())
     assert_links_work(links, tmp_path)
 

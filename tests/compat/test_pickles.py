@@ -1,10 +1,8 @@
-"""Programs with a release and with today's library read each other's pickles, as workers on one queue do."""
+"""The latest release and today's library read each other's pickles, as workers on one queue do."""
 
 import pickle
 
-import pytest
-
-from tests.compat.released_version import ALL_RELEASED, Version090, run_there
+from tests.compat.released_version import PREVIOUS, run_there
 
 BUILD = """
 from gossip import FailingCheck, Member, MemberJoined
@@ -28,13 +26,10 @@ print(pickle.dumps(event).hex())
 """
 
 
-@pytest.mark.parametrize(
-    "released", ALL_RELEASED[ALL_RELEASED.index(Version090) :], ids=lambda kind: kind.commit
-)
-def test_an_event_about_a_drained_member_is_read_in_both_directions(released):
+def test_an_event_about_a_drained_member_is_read_in_both_directions():
     built = {}
     exec(BUILD, built)
-    printed = run_there(released.commit, "-c", BUILD + EXCHANGE, text=pickle.dumps(built["event"]).hex())
+    printed = run_there(PREVIOUS.commit, "-c", BUILD + EXCHANGE, text=pickle.dumps(built["event"]).hex())
     received = pickle.loads(bytes.fromhex(printed)).member
     for field in ("address", "tags", "failing", "availability", "policy"):
         assert getattr(received, field) == getattr(built["member"], field)

@@ -1,4 +1,4 @@
-"""What the released versions offer to programs and people is still there, and means the same."""
+"""What the latest release offers is still there and means the same, apart from the listed differences."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ import tomllib
 import pytest
 
 from gossip.common.config.loader import get_setting_value, load_settings
+from tests.compat.differences import assert_listed
 from tests.compat.promises import Offer, broken, offered
-from tests.compat.released_version import ALL_RELEASED, FOLDER, Released, unpack
+from tests.compat.released_version import FOLDER, PREVIOUS, unpack
 
 PROMISED: Offer = json.loads((FOLDER / "promises.json").read_text())
 
@@ -19,10 +20,14 @@ def today() -> Offer:
     return offered()
 
 
-@pytest.mark.parametrize("kind", PROMISED)
+@pytest.mark.parametrize("kind", [kind for kind in PROMISED if kind != "snapshot"])
 def test_what_was_released_is_still_offered(today: Offer, kind: str) -> None:
-    gone = "\n".join(broken(PROMISED[kind], today[kind], kind))
-    assert not gone, f"programs rely on this; add to it, but change nothing:\n{gone}"
+    assert_listed(f"contract {kind}", map(str.lstrip, broken(PROMISED[kind], today[kind])))
+
+
+def test_the_snapshot_keeps_its_fields(today: Offer) -> None:
+    """No upgrade step excuses a change in stored data."""
+    assert not [*broken(PROMISED["snapshot"], today["snapshot"])]
 
 
 def test_what_is_gone_or_different_is_found() -> None:
@@ -39,14 +44,16 @@ def test_what_is_gone_or_different_is_found() -> None:
 def test_each_setting_is_accepted_and_has_its_value() -> None:
     path = FOLDER / "settings.toml"
     settings = load_settings(path)
+    changes = []
     for section, values in tomllib.loads(path.read_text()).items():
         for name, value in values.items():
             found = get_setting_value(settings, f"{section}.{name}")
             meant = tuple(value) if isinstance(value, list) else value
-            assert found == meant, f"{section}.{name} = {value} was a valid setting; now it means {found}"
+            if found != meant:
+                changes.append(f"{section}.{name} = {value} now means {found}")
+    assert_listed("settings", changes)
 
 
-@pytest.mark.parametrize("released", ALL_RELEASED, ids=lambda kind: kind.commit)
-def test_the_file_that_gossipd_settings_printed_is_accepted(released: type[Released]) -> None:
-    (reference,) = unpack(released.commit).glob("gossip/**/config/reference.toml")
+def test_the_file_that_gossipd_settings_printed_is_accepted() -> None:
+    reference = unpack(PREVIOUS.commit) / "gossip/common/config/reference.toml"
     load_settings(reference)

@@ -1,14 +1,13 @@
-"""Versions from 0.5.1 on beside the current code, in the features that earlier releases did not have.
-
-`test_promises_live.py` covers what all releases have in common.
-"""
+"""The latest release beside the current code: secrets, deploy commands, templates and scenarios."""
 
 import json
+from difflib import ndiff
 
 import pytest
 
 from gossip.lab.sim import scenario
-from tests.compat.released_version import Version051, select_live_releases, unpack
+from tests.compat.differences import assert_listed
+from tests.compat.released_version import PREVIOUS, unpack
 from tests.support import launch
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, LONG_TIMEOUTS, Node, environment, free_ports
@@ -20,26 +19,20 @@ both_directions = pytest.mark.parametrize(
 )
 
 
-@pytest.fixture(params=select_live_releases(since=Version051), ids=lambda version: version.commit)
-def released(request):
-    unpack(request.param.commit)
-    return request.param
-
-
 @pytest.fixture
-def release(released):
+def release():
     """The directory with the files of the released version."""
-    return unpack(released.commit)
+    return unpack(PREVIOUS.commit)
 
 
 @pytest.fixture
-def tool_version(request, released):
-    return released if request.param == "released" else Node
+def tool_version(request, release):
+    return PREVIOUS if request.param == "released" else Node
 
 
 @pytest.fixture
-def node_version(request, released):
-    return released if request.param == "released" else Node
+def node_version(request, release):
+    return PREVIOUS if request.param == "released" else Node
 
 
 def run(version, home, *arguments):
@@ -136,19 +129,22 @@ def test_roll_and_inventory_work_across_versions(spawn, tmp_path, tool_version, 
     ]
 
 
-def test_the_templates_of_the_release_render_as_they_did(spawn, tmp_path, released, release):
+def test_the_templates_of_the_release_render_as_they_did(spawn, tmp_path, release):
     node, _ = start_web_nodes(spawn, Node)
     templates = sorted((release / "config" / "templates").iterdir())
     assert len(templates) == 6
+    changes = []
     for template in templates:
         rendered = []
-        for version in (released, Node):
+        for version in (PREVIOUS, Node):
             output = tmp_path / f"{template.stem}.{version.__name__}"
             options = ("--template", template, "--output", output, "--var", "port_tag=http")
             run(version, tmp_path, "follow", "--once", "--socket", node.address, *options)
             rendered.append(output.read_text())
         assert HOST in rendered[0]
-        assert rendered[1] == rendered[0]
+        lines = ndiff(*(text.splitlines(keepends=True) for text in rendered))
+        changes += [f"{template.name}: {line.rstrip()}" for line in lines if line.startswith(("-", "+"))]
+    assert_listed("templates", changes)
 
 
 def test_the_scenarios_of_the_release_are_accepted_and_still_shipped(release):

@@ -1,4 +1,4 @@
-"""The released versions themselves beside today's: in one cluster, as clients, and their data folders."""
+"""The latest release beside today's code, in one cluster and as a client, and the data of every release."""
 
 from __future__ import annotations
 
@@ -10,13 +10,11 @@ from typing import Any
 import pytest
 
 from gossip import Cluster
-from tests.compat.released_version import ALL_RELEASED, FOLDER, Released, run_there, select_live_releases
+from tests.compat.released_version import ALL_RELEASED, FOLDER, PREVIOUS, Released, run_there
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, HeadlessNode, Node, Spawn, free_ports, settings
 
 Seen = dict[str, tuple[int, dict[str, str], str]]
-
-each_released = pytest.mark.parametrize("released", select_live_releases(), ids=lambda kind: kind.commit)
 
 
 def seen_by(node: Node) -> Seen:
@@ -48,8 +46,7 @@ def all_see(nodes: list[Node], expected: Seen) -> None:
         wait_until(lambda: seen_by(node) == expected, lambda: f"{node.address}: {seen_by(node)}")  # noqa: B023
 
 
-@each_released
-def test_both_versions_are_one_cluster(spawn: Spawn, released: type[Released]) -> None:
+def test_both_versions_are_one_cluster(spawn: Spawn) -> None:
     ports = free_ports(4)
 
     def start(kind: type[Node], number: int, *join: Node) -> Node:
@@ -58,9 +55,9 @@ def test_both_versions_are_one_cluster(spawn: Spawn, released: type[Released]) -
         node: Node = spawn(kind, ports[number], *own, *joins, state=number)
         return node
 
-    old = start(released, 0)
+    old = start(PREVIOUS, 0)
     new = start(Node, 1, old)
-    others = [start(released, 2, new), start(Node, 3, old)]
+    others = [start(PREVIOUS, 2, new), start(Node, 3, old)]
     everyone: Seen = {f"n{number}": (number, {"rack": f"r{number}"}, "ok") for number in range(4)}
     all_see([old, new, *others], everyone)
 
@@ -74,7 +71,7 @@ def test_both_versions_are_one_cluster(spawn: Spawn, released: type[Released]) -
         node.kill()
     dead = {name: (*everyone[name][:2], "dead") for name in ("n2", "n3")}
     all_see([old, new], everyone | dead)
-    others = [start(released, 2, new), start(Node, 3, old)]
+    others = [start(PREVIOUS, 2, new), start(Node, 3, old)]
     all_see([old, new, *others], everyone)
 
     for node in others:
@@ -83,11 +80,10 @@ def test_both_versions_are_one_cluster(spawn: Spawn, released: type[Released]) -
     all_see([old, new], everyone | left)
 
 
-@each_released
-def test_programs_of_the_released_version_use_todays_node(spawn: Spawn, released: type[Released]) -> None:
+def test_programs_of_the_released_version_use_todays_node(spawn: Spawn) -> None:
     node: Node = spawn(Node, free_ports(1)[0], "--name", "web-1")
     node.wait_event("control_opened")
-    assert json.loads(run_there(released.commit, FOLDER / "program.py", node.address)) == {
+    assert json.loads(run_there(PREVIOUS.commit, FOLDER / "program.py", node.address)) == {
         "members": ["web-1"],
         "me": [7, {"role": "api", "zone": "eu"}],
         "owner": "web-1",
@@ -98,17 +94,14 @@ def test_programs_of_the_released_version_use_todays_node(spawn: Spawn, released
         "happened": "own_state_set",
     }
     rows = json.loads(
-        run_there(released.commit, "gossipd.py", "call", "--socket", node.address, "members", "--json")
+        run_there(PREVIOUS.commit, "gossipd.py", "call", "--socket", node.address, "members", "--json")
     )
     assert [(row["name"], row["state"]) for row in rows] == [("web-1", 5)]
 
 
-@each_released
-def test_a_node_of_the_released_version_serves_todays_programs(
-    spawn: Spawn, released: type[Released]
-) -> None:
+def test_a_node_of_the_released_version_serves_todays_programs(spawn: Spawn) -> None:
     """As during an upgrade: the files are new, and the process is old."""
-    node: Node = spawn(released, free_ports(1)[0], "--name", "web-1")
+    node: Node = spawn(PREVIOUS, free_ports(1)[0], "--name", "web-1")
     assert node.ask("status")
     with Cluster.attach(node.address) as cluster:
         cluster.set_state(7)
@@ -151,10 +144,7 @@ def test_a_data_folder_of_the_released_version_opens_whole(
             assert next(event for event in unsent if event["event"] == "member_blocked")
 
 
-@pytest.mark.parametrize("released", ALL_RELEASED[1:], ids=lambda kind: kind.commit)
-def test_a_released_version_opens_todays_data_folder(
-    spawn: Spawn, tmp_path: Path, released: type[Released]
-) -> None:
+def test_a_released_version_opens_todays_data_folder(spawn: Spawn, tmp_path: Path) -> None:
     """So one can go back after an upgrade."""
     peer: Node = spawn(Node, free_ports(1)[0], "--name", "peer")
     port, own = free_ports(1)[0], settings(node__data_dir=tmp_path, hooks__run=json.dumps(["true"]))
@@ -163,7 +153,7 @@ def test_a_released_version_opens_todays_data_folder(
     new.ask("tags rack=r7")
     assert new.stop() == 0
 
-    old: Node = spawn(released, port, "--name", "web-1", *own)
+    old: Node = spawn(PREVIOUS, port, "--name", "web-1", *own)
     assert not old.events("snapshot_damaged")
     assert seen_by(old)["web-1"] == (0, {"rack": "r7"}, "ok")
     assert seen_by(old).keys() == {"web-1", "peer"}

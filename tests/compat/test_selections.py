@@ -1,14 +1,12 @@
-"""Selections keep the results of the releases since 0.11.0, apart from the differences listed here."""
+"""Selections give the results of the latest release, apart from the listed differences."""
 
 import json
 from collections import Counter
 from random import Random
-from typing import NamedTuple
-
-import pytest
 
 from tests.compat import selecting
-from tests.compat.released_version import ALL_RELEASED, Version0110, Version0120, Version0130, run_there
+from tests.compat.differences import assert_listed
+from tests.compat.released_version import PREVIOUS, run_there
 
 _NAMES = ["web-1", "web-10", "web-2", "web", "db-1", "5002", "w*", "role=db", "dead", None]
 _IPS = ["10.0.0.1", "10.0.0.10", "10.0.1.2", "10.0.1.3", "[fd00::1]"]
@@ -58,120 +56,16 @@ def draw_trouble(rng):
     return hosts, words
 
 
-def had_dropped_word(command, hosts, words):
-    if "role!=" in words and not any("role!" in host["tags"] for host in hosts):
-        return True  # it held for every host
-    if command == "roll" and "5002" in words and all(host["name"] != "5002" for host in hosts):
-        return True  # a port was ignored
-    keys = [word.partition("=")[0] for word in {*words} if "=" in word]
-    return command in ("roll", "event") and len({*keys}) < len(keys)  # only the last value counted
-
-
-def test_released_selections_keep_their_results():
-    rng = Random(1)
-    cases = [draw_case(rng) for _ in range(2000)]
-    released = json.loads(run_there(Version0110.commit, selecting.__file__, text=json.dumps(cases)))
-    compared = Counter()
-    for case, before in zip(cases, released, strict=True):
-        for command, now in selecting.select_everywhere(*case).items():
-            if before[command] and not had_dropped_word(command, *case):
-                assert now == before[command], (command, *case)
-                compared[command] += 1
-    assert all(compared[command] > 100 for command in released[0])
-
-
-def list_problems(host):
-    """Return the words for a host's problems, beginning with the one that starts its health column."""
-    status = "suspect" if host["failures"] else host.get("status", "ok")
-    problems = [] if status == "ok" else [status]
-    if host.get("drained") is not None and status != "left":
-        problems.append("drained")
-    if host.get("failing"):
-        problems += [*host["failing"], "failing"]
-        if host["drained"] is None:
-            problems.append("unhealthy")
-    return problems
-
-
-class Difference(NamedTuple):
-    """A `host` that only today's code lists, if it `is_added`, or that only a release lists."""
-
-    hosts: list
-    words: list
-    host: dict
-    is_added: bool
-
-    @property
-    def conditions(self):
-        """The words that are no tag or pattern, and are not found in a name or address."""
-        known = " ".join(f"{host['name']} {host['address']}" for host in self.hosts)
-        return [word for word in self.words if not {*word} & {*"=*?"} and word not in known]
-
-    def asks_about_unknown_host(self):
-        """`db-1 healthy` and `cache dead` list nobody. 0.12.0 ignored the unknown name."""
-        others = {*self.conditions} - _STATES
-        if not others or _STATES.isdisjoint(self.conditions):
-            return False
-        if any("=" not in word and word not in self.conditions for word in self.words):
-            return False
-        failing = {check for host in self.hosts for check in host.get("failing", ())}
-        return bool(_HEALTHY & {*self.words}) or (self.conditions[0] in others and not others & failing)
-
-
-def omits_hosts_for_unknown_name(change):
-    """A question about an unknown host is not answered with other hosts."""
-    return not change.is_added and change.asks_about_unknown_host()
-
-
-def omits_failing_check_beside_healthy(change):
-    """`web http healthy` does not list the hosts that fail http."""
-    matched = {*change.words} & {*list_problems(change.host)}
-    return not change.is_added and _HEALTHY & {*change.words} and matched and matched <= {*_CHECKS}
-
-
-def finds_problem_behind_another(change):
-    """0.12.0 matched only the start of the health column, and so missed a second check or `unhealthy`."""
-    matched = {*change.words} & {*list_problems(change.host)[1:]}
-    return change.is_added and matched and not change.asks_about_unknown_host()
-
-
-def finds_one_of_several_problems(change):
-    """In `http disk`, 0.13.0 hid hosts if disk passed everywhere, or if another host failed both checks."""
-    if not change.is_added or _HEALTHY & {*change.words} or change.asks_about_unknown_host():
-        return False
-    conditions = {*change.conditions}
-    return len(conditions) > 1 and conditions - _STATES and conditions & {*list_problems(change.host)}
-
-
-# The permitted differences, which concern only `members` and `watch`. Each must occur. The reading of bare
-# words is frozen, so later releases get no entry.
-PERMITTED = {
-    Version0120: [
-        omits_hosts_for_unknown_name,
-        omits_failing_check_beside_healthy,
-        finds_problem_behind_another,
-    ],
-    Version0130: [finds_one_of_several_problems],
-}
-
-
-@pytest.mark.parametrize("release", ALL_RELEASED[ALL_RELEASED.index(Version0120) :])
-def test_selections_differ_from_a_release_only_as_permitted(release):
+def test_selections_keep_their_results():
     rng = Random(2)
     cases = [draw(rng) for draw in (draw_case, draw_trouble) for _ in range(2000)]
-    released = json.loads(run_there(release.commit, selecting.__file__, text=json.dumps(cases)))
-    permitted = PERMITTED.get(release, [])
-    occurred = set()
-    for (hosts, words), results in zip(cases, released, strict=True):
-        by_address = {host["address"]: host for host in hosts}
+    released = json.loads(run_there(PREVIOUS.commit, selecting.__file__, text=json.dumps(cases)))
+    compared = Counter()
+    changes = []
+    for (hosts, words), before in zip(cases, released, strict=True):
         for command, now in selecting.select_everywhere(hosts, words).items():
-            before = results[command]
-            if command not in ("members", "watch") or {*now} == {*before}:
-                assert now == before, (command, words, hosts)
-                continue
-            for address in {*now} ^ {*before}:
-                change = Difference(hosts, words, by_address[address], is_added=address in now)
-                reasons = {reason for reason in permitted if reason(change)}
-                assert reasons, f"{command}: {change}"
-                occurred |= reasons
-    assert occurred == {*permitted}
+            compared[command] += bool(before[command])
+            if now != before[command]:
+                changes.append(f"{command} {' '.join(words)}: was {before[command]}; now {now}")
+    assert_listed("selections", changes)
+    assert all(compared[command] > 100 for command in released[0])

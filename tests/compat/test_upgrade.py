@@ -15,15 +15,12 @@ from difflib import ndiff
 
 import pytest
 
+from tests.compat.differences import LISTED, assert_listed
 from tests.compat.rehearsal.deployment import Deployment
 from tests.compat.rehearsal.observer import Observer
 from tests.compat.rehearsal.steps import STEPS
 from tests.compat.released_version import PREVIOUS, unpack
 from tests.support.processes import ROOT
-
-# By step and reason: the lines that only the release has (-), and those that only today's code has (+).
-# Each must occur, so empty this table when a release is frozen.
-INTENDED = {}
 
 
 def rehearse(site):
@@ -40,41 +37,37 @@ def rehearse(site):
     return results
 
 
-def find_surprises(reference, results, intended):
-    """Yield each difference that is not intended, and each intended one that is missing."""
-    for step, lines in reference.items():
-        expected = [line for group in intended.get(step, {}).values() for line in group]
-        for line in ndiff(lines, results[step]):
-            if line in expected:
-                expected.remove(line)
-            elif line.startswith(("-", "+")):
-                yield f"{step}: {line}"
-        yield from (f"{step}: intended, but missing: {line}" for line in expected)
+def compare(reference, results, steps):
+    """Yield the lines that only the release has (-), and those that only the results have (+)."""
+    for step in steps:
+        changes = ndiff(reference[step], results[step])
+        yield from (f"{step}: {line}" for line in changes if line.startswith(("-", "+")))
 
 
 @pytest.mark.timeout(1200)
 def test_users_get_the_same_as_from_the_previous_release(tmp_path):
-    old, new, intended = unpack(PREVIOUS.commit), ROOT, INTENDED
+    old, new, listed = unpack(PREVIOUS.commit), ROOT, LISTED
     if commits := os.environ.get("REHEARSE"):
         old, new = map(unpack, commits.split(".."))
-        intended = {}
+        listed = []
     versions = {"reference": (old, old), "fresh": (new, new), "upgraded": (old, new)}
     with ExitStack() as end, ThreadPoolExecutor(len(versions)) as pool:
         sites = [Deployment(tmp_path / name, *codes, end) for name, codes in versions.items()]
         reference, fresh, upgraded = pool.map(rehearse, sites)
 
     steps = [*reference]
-    since_upgrade = {step: intended.get(step, {}) for step in steps[steps.index("upgrade") :]}
-    surprises = [
-        *(f"fresh, {each}" for each in find_surprises(reference, fresh, intended)),
-        *(f"upgraded, {each}" for each in find_surprises(reference, upgraded, since_upgrade)),
+    upgrade = steps.index("upgrade")
+    assert not [*compare(reference, upgraded, steps[:upgrade])], "two runs of the release differ"
+    found = [
+        *(f"fresh, {line}" for line in compare(reference, fresh, steps)),
+        *(f"upgraded, {line}" for line in compare(reference, upgraded, steps[upgrade:])),
     ]
-    assert not surprises, "\n".join(["users get something else:", *surprises])
+    assert_listed("rehearsal", found, listed)
 
 
-def test_repeated_reordered_and_missing_lines_are_surprises():
-    reference = {"start": ["a", "b"]}
-    intended = {"start": {"a reason": ["+ c"]}}
-    assert not [*find_surprises(reference, {"start": ["a", "b", "c"]}, intended)]
-    for lines in ("ab", "ac", "bac", "abcc"):
-        assert [*find_surprises(reference, {"start": [*lines]}, intended)]
+@pytest.mark.parametrize(
+    ("lines", "changes"), [("ab", []), ("a", ["- b"]), ("abb", ["+ b"]), ("ba", ["+ b", "- b"])]
+)
+def test_missing_repeated_and_reordered_lines_are_differences(lines, changes):
+    found = compare({"start": ["a", "b"]}, {"start": [*lines]}, ["start"])
+    assert [*found] == [f"start: {change}" for change in changes]

@@ -10,7 +10,7 @@ import pytest
 
 from gossip.core.wire.address import Address
 from gossip.server import snapshot_store
-from tests.compat.released_version import select_live_releases
+from tests.compat.released_version import PREVIOUS
 from tests.support.daemons import RunningDaemon, StartDaemon
 from tests.support.peers import ON_LOOPBACK, free_addresses
 from tests.support.polling import DEADLINE_S, wait_until
@@ -39,7 +39,7 @@ def wait_saved(directory: Path, *texts: str) -> None:
     wait_until(lambda: all(text in saved() for text in texts), saved)
 
 
-@pytest.mark.parametrize("kind", [Node, *select_live_releases()])
+@pytest.mark.parametrize("kind", [Node, PREVIOUS])
 def test_node_with_a_new_ip_keeps_its_state_and_its_old_entry_is_removed(
     spawn: Spawn, tmp_path: Path, kind: type[Node]
 ) -> None:

@@ -18,7 +18,7 @@ def unpack(wanted, directory):
     return subprocess.run(command, cwd=ROOT, env=env, capture_output=True, text=True, check=False)
 
 
-def test_the_default_is_the_latest_frozen_release(tmp_path):
+def test_the_default_is_the_latest_release(tmp_path):
     assert unpack("", tmp_path).stderr == ""
     (directory,) = tmp_path.iterdir()
     latest = run_there(PREVIOUS.commit, "-c", "from gossip.version import __version__; print(__version__)")

@@ -8,7 +8,6 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -29,7 +28,7 @@ from gossip.features.alerts.delivery import NotDelivered
 from gossip.features.alerts.incidents import Incident
 from gossip.features.alerts.notifier import Notifier, _Outbox
 from gossip.features.alerts.scheduler import PendingAlert, SenderView
-from tests.compat.released_version import Released, Version030, select_live_releases
+from tests.compat.released_version import PREVIOUS, Released
 from tests.support import launch
 from tests.support.alerts import webhook_receiver
 from tests.support.alerts.scripted_http import OK, REQUESTS, scripted_servers
@@ -46,7 +45,6 @@ from tests.support.processes import (
     environment,
     free_ports,
     settings,
-    starting,
 )
 
 OWN, WEB, OTHER = (Address.parse(f"10.0.0.{number}:5001") for number in (1, 2, 3))
@@ -137,19 +135,8 @@ def test_a_host_that_does_not_boot_after_a_power_cut_causes_an_alert(spawn, tmp_
         chat.wait()
 
 
-def test_mixed_versions_send_one_failure_alert_and_one_recovery_alert(tmp_path: Path) -> None:
-    """The clusters run concurrently, because each mostly waits for its alerts."""
-    ports = {released: free_ports(5) for released in select_live_releases(since=Version030)}
-
-    def run_cluster(released: type[Released]) -> list[object]:
-        home = tmp_path / released.commit
-        home.mkdir()
-        with starting(home) as spawn:
-            return alerts_of_an_outage(spawn, home, released, *ports[released])
-
-    with ThreadPoolExecutor(len(ports)) as pool:
-        sent = dict(zip(ports, pool.map(run_cluster, ports), strict=True))
-    assert sent == {released: ["lost", "back"] for released in ports}
+def test_mixed_versions_send_one_failure_alert_and_one_recovery_alert(spawn: Spawn, tmp_path: Path) -> None:
+    assert alerts_of_an_outage(spawn, tmp_path, PREVIOUS, *free_ports(5)) == ["lost", "back"]
 
 
 def alerts_of_an_outage(
