@@ -27,6 +27,7 @@ from msgspec.structs import replace
 
 from gossip.core import events as ev
 from gossip.core import legacy
+from gossip.core.cluster_move import has_new_seeds
 from gossip.core.detection.indirect_probe import IndirectProbes
 from gossip.core.detection.refutation import Refutations
 from gossip.core.detection.self_check import SelfCheck
@@ -182,6 +183,7 @@ class Node:
             else:
                 self.start_events.append(event)
         feed.find_view = None
+        self.membership.has_new_seeds = has_new_seeds(saved, self._settings.current)
         self._renewals.mark_stale(trusted=(), now=now.mono)
         self.membership.exclude_disallowed(now)
         if saved.address != self.local_record.address:
@@ -792,7 +794,8 @@ class Node:
     def snapshot(self, now: Instant) -> Snapshot:
         """Return the state to persist across a restart. The caller must write it."""
         self._saved_revision = self._revision
-        return take_snapshot(self.membership, self._local, self.messages, now)
+        seeds = self._settings.current.node.join
+        return take_snapshot(self.membership, self._local, self.messages, seeds, now)
 
     def mark_request_started(self, peer: Address, now: Instant) -> None:
         """Restart the clock of an open request that had to wait for another connection to the peer."""

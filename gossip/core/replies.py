@@ -33,9 +33,14 @@ from gossip.core.legacy import build_entry_rules
 from gossip.core.membership import bindings
 from gossip.core.membership.address_reuse import (
     ADDRESS_REUSED,
+    FOREIGN_SEED,
     has_unexplained_key,
     identifies_cluster,
-    lists_only_unknown_nodes,
+    is_foreign_seed,
+    is_former_host,
+    list_other_nodes,
+    lists_this_cluster,
+    may_be_joining,
 )
 from gossip.core.membership.failure_novelty import FailureNovelty
 from gossip.core.membership.hearsay import HearsayVerifier
@@ -71,6 +76,7 @@ _MISMATCH_REPORT_INTERVAL_S = 60.0
 _MAX_REJECTED_RECORDS = 1024
 _MESSAGES_PER_ENTRY = 2  # multiplies `pull.max_new_lines`: a new node learns all members from their records
 _MIN_REPROBE_S = 0.25  # for an unverified client; the delay roughly doubles, up to a tick
+_JOINING_REPROBE_S = 1.0
 _ACCEPTANCE_EVENTS = (
     ev.MemberAdded,
     ev.MemberRejoined,
@@ -124,11 +130,20 @@ class NeedsTable(Struct, frozen=True):
     """The peer has a new key, and only its whole table shows whether its address was reused."""
 
 
+class MayBeJoining(Struct, frozen=True):
+    """The peer has just started with a new key, and lists nobody yet. Its seeds may be in another cluster."""
+
+
+class ForeignSeed(Struct, frozen=True):
+    """A new seed, which did not answer when this node started, is in another unnamed cluster."""
+
+
 class Obsolete(Struct, frozen=True):
     """The peer got a tombstone while the request was open."""
 
 
-Outcome = Answered | Leaving | NotAdmitted | Contradicting | Invalid | OtherCluster | NeedsTable | Obsolete
+ClusterDoubt = NeedsTable | MayBeJoining | ForeignSeed
+Outcome = Answered | Leaving | NotAdmitted | Contradicting | Invalid | OtherCluster | ClusterDoubt | Obsolete
 
 
 class _Reply(Struct, frozen=True):
@@ -202,6 +217,11 @@ class ReplyHandler:
                 self._refuse_cluster(reply, name, out)
             case NeedsTable():
                 self._fetch_table(reply, out)
+            case MayBeJoining():
+                reply.request.repeat_at = now.mono + _JOINING_REPROBE_S
+                self._close_reply(reply, out, answered=None)
+            case ForeignSeed():
+                self._close_reply(reply, out, answered=False, against=FOREIGN_SEED)
             case Obsolete():
                 self._close_reply(reply, out, answered=True)
         self._settle_streams(peer, now)
@@ -273,6 +293,9 @@ class ReplyHandler:
         cluster = parse_cluster_name(reply.raw.data)
         if reply.raw.data and cluster != self._settings.current.node.cluster:
             return OtherCluster(cluster)
+        is_new_seed = reply.request.purpose is RequestPurpose.JOIN and self._membership.has_new_seeds
+        if is_new_seed and is_foreign_seed(self._membership, peer, self._list_other_nodes(reply)):
+            return ForeignSeed()
         record_line = find_first_record(reply.raw.data)
         if self._is_from_another_node(reply, record_line):
             return Invalid("no_own_entry")
@@ -294,13 +317,8 @@ class ReplyHandler:
 
         if record is not None and self._has_left_since(record, reply.request):
             return self._check_binding(reply, record) or Obsolete()
-        if self._may_be_reused(reply, record):
-            # A probe stops reading after the record, and the replies to `#ask` and `#pull` omit members.
-            if reply.raw.end is ReplyEnd.ENOUGH or (reply.request.payload and record is not None):
-                return NeedsTable()
-            rules = build_entry_rules(self._settings.current, peer, reply.now)
-            if lists_only_unknown_nodes(self._membership, peer, decoded.seen, rules):
-                return Invalid(ADDRESS_REUSED)
+        if self._may_be_reused(reply, record) and (outcome := self._check_affiliation(reply, record)):
+            return outcome
         is_leaving = record is not None and record.is_leaving
         if is_leaving and (member is None or self._membership.hosts.is_other_host(peer, record)):
             return NotAdmitted(LEFT, entry, record)
@@ -386,6 +404,24 @@ class ReplyHandler:
         if settings.gossip.trust == "hearsay" and reply.peer in self._table:
             return False
         return has_unexplained_key(self._membership, reply.peer, record, reply.request.probes)
+
+    def _check_affiliation(self, reply: _Reply, record: Record | None) -> Outcome | None:
+        """Return the outcome unless a peer with an unexplained key shows that it belongs to this cluster."""
+        membership = self._membership
+        # A probe stops reading after the record, and the replies to `#ask` and `#pull` omit members.
+        if reply.raw.end is ReplyEnd.ENOUGH or (reply.request.payload and record is not None):
+            return NeedsTable()
+        if listed := self._list_other_nodes(reply):
+            return None if lists_this_cluster(membership, listed) else Invalid(ADDRESS_REUSED)
+        if not is_former_host(membership, reply.peer, record, reply.request.probes):
+            return Invalid(ADDRESS_REUSED)
+        if reply.peer not in membership.tombstones.seeds and may_be_joining(record, reply.now.wall):
+            return MayBeJoining()
+        return None
+
+    def _list_other_nodes(self, reply: _Reply) -> list[Entry]:
+        rules = build_entry_rules(self._settings.current, reply.peer, reply.now)
+        return list_other_nodes(reply.peer, reply.decoded.seen, rules)
 
     def _explain_rejection(self, reply: _Reply, *, has_entry: bool) -> str | None:
         """Return why a candidate's own record or entry was rejected, for the operator, or None."""

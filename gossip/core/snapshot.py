@@ -108,6 +108,8 @@ class Snapshot(Struct, frozen=True):
     hook_state: Any = field(default=None, name="hooks")
     # Likewise up to 0.14.0, which has files of its own for it.
     check_state: CheckState | None = field(default=None, name="checks")
+    # The `node.join` that leads to these members. None up to version 0.16.0; empty while that is unknown.
+    seeds: tuple[str, ...] | None = None
 
 
 def origin_of(snapshot: Snapshot) -> Origin:
@@ -127,13 +129,29 @@ def snapshot_for_copy(original: Snapshot, address: Address, origin: Origin, secr
     Only facts about the cluster are kept: the members, the blocked addresses, and the user messages that must
     not be replayed.
     """
-    blocked = tuple(each for each in original.tombstones if _read_state(each) is MemberState.BLOCKED)
     members = tuple(replace(each, tenure=Tenure(0, 0), is_suspect=False) for each in original.members)
-    return Snapshot(address, Identity(secret, 0), members, blocked, original.messages, origin=origin)
+    return Snapshot(
+        address=address,
+        identity=Identity(secret, 0),
+        members=members,
+        tombstones=list_blocked(original),
+        messages=original.messages,
+        origin=origin,
+        seeds=original.seeds,
+    )
+
+
+def list_blocked(snapshot: Snapshot) -> tuple[PersistedTombstone, ...]:
+    """Return the tombstones of the addresses that the operator has blocked."""
+    return tuple(each for each in snapshot.tombstones if _read_state(each) is MemberState.BLOCKED)
 
 
 def take_snapshot(
-    membership: Membership, local_node: LocalNode, messages: UserMessages, now: Instant
+    membership: Membership,
+    local_node: LocalNode,
+    messages: UserMessages,
+    seeds: tuple[str, ...],
+    now: Instant,
 ) -> Snapshot:
     """Return the core's state as a `Snapshot`. The caller adds the history, the origin and the features."""
     to_wall = now.wall - now.mono
@@ -147,6 +165,7 @@ def take_snapshot(
         origin=Origin(name=local_node.record.name),
         displaced=tuple(_to_persisted_tombstone(each, to_wall) for each in membership.hosts.displaced),
         forgotten=membership.hosts.list_forgotten(),
+        seeds=() if membership.has_new_seeds else seeds,
     )
 
 

@@ -3,6 +3,7 @@
 A node that has moved keeps its data, and uses its key to sign a leave record for its former address
 (PROTOCOL.md, section 3). A copy, such as a cloned disk image, sets the original's files aside and generates a
 key of its own. A node is a copy if `find_copy_evidence` says so, or if the original answers at its address.
+A node with new seeds may also have moved to another cluster (`seed_check.py`).
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from gossip.common.config.data_dir import (
     set_files_aside,
 )
 from gossip.common.config.loader import advertised_address
+from gossip.core.cluster_move import has_new_seeds
 from gossip.core.events import Event
 from gossip.core.origin import Origin, find_copy_evidence
 from gossip.core.settings import NodeSettings, Settings
@@ -42,6 +44,7 @@ from gossip.server.net.client import connect
 from gossip.server.net.signatures import Ed25519
 from gossip.server.net.source_ip import choose_source_ip, source_ip_for
 from gossip.server.net.tls.errors import TlsError
+from gossip.server.seed_check import check_new_seeds
 from gossip.server.snapshot_store import DamagedSnapshotError, SnapshotStore, SnapshotStoreError
 
 if TYPE_CHECKING:
@@ -68,13 +71,18 @@ class Claim(NamedTuple):
 def claim_data_directory(settings: Settings, get_tls: Callable[[], TlsPolicy | None]) -> Claim:
     """Arrange `node.data_dir` so that the files named after this node's address are its own.
 
-    Call this before the spool is opened. `get_tls` is called only if the data may be a copy. The snapshot is
-    locked only during the call. Raise SnapshotStoreError.
+    Call this before the spool is opened. `get_tls` is called only if the data may be a copy, or the seeds are
+    new. The snapshot is locked only during the call. Raise SnapshotStoreError.
     """
     if not settings.node.data_dir:
         return Claim(None, ())
+    get_tls = cache(get_tls)
     with closing(SnapshotStore(settings.node.data_dir, advertised_address(settings))) as store:
-        return _Claimant(settings, store, get_tls).claim()
+        claim = _Claimant(settings, store, get_tls).claim()
+    if claim.snapshot is None or not has_new_seeds(claim.snapshot, settings):
+        return claim
+    snapshot, events = check_new_seeds(claim.snapshot, settings, get_tls)
+    return Claim(snapshot, [*claim.events, *events])
 
 
 class _Claimant:
@@ -85,7 +93,7 @@ class _Claimant:
     ) -> None:
         self._settings = settings
         self._store = store
-        self._get_tls = cache(get_tls)
+        self._get_tls = get_tls
         self._origin = read_origin(settings.node)
 
     def claim(self) -> Claim:

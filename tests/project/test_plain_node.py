@@ -40,8 +40,8 @@ MODULES = {
         text_file toml_file typos
     """,
     "gossip.core": """
-        adversarial_node backoff bounded_dict cause_limit effects events fallback_events host legacy
-        liveness merge node origin peers performance_data problem_events rate_limit redaction replies
+        adversarial_node backoff bounded_dict cause_limit cluster_move effects events fallback_events host
+        legacy liveness merge node origin peers performance_data problem_events rate_limit redaction replies
         settings sink_schemes snapshot states text uptime user_messages
     """,
     "gossip.core.adversary": ANY_MODULE,
@@ -60,7 +60,7 @@ MODULES = {
     """,
     "gossip.server": """
         api check_config check_state_files daemon feature_set reload reload_steps requirements restart_rules
-        restore retire_query snapshot_store start_error tls_setup
+        restore retire_query seed_check snapshot_store start_error tls_setup
     """,
     "gossip.server.commands": """
         arguments as_json as_text change change_settings completion explain health_option line_completion

@@ -1,27 +1,31 @@
-"""Keep two clusters apart when a member's address is given to a node of another cluster.
+"""Keep two clusters apart when a member's address now leads to a node of another cluster.
 
-Clouds reuse addresses, and this node retries the address of a former member for a day. Without a cluster name
-or a secret, any node that answers there would be admitted, and its whole cluster with it. The check below is
-only for such clusters, because it also refuses a whole site that has restarted without its data.
+Only a seed or `join` connects two clusters, never an address that a node merely remembers. Clouds reuse
+addresses, and this node retries the address of a former member for a day. Without a cluster name or a secret,
+any node that answers there would be admitted, and its whole cluster with it. The check below is only for such
+clusters, because it also refuses a whole site that has restarted without its data.
 
-A new key alone proves nothing, because a member that restarts without its data has one too. The node's member
-table tells the two cases apart: a restarted member lists members of this cluster, or nobody yet. A node that
-lists only unknown nodes belongs to another cluster.
+A node with a new key must therefore show that it belongs here. Its member table does so if it lists a member
+of this cluster. A node that lists nobody must be the host that had the address (`host.py`): any other may be
+the first node of a new cluster. `cluster_move.py` covers a member that takes its data to another cluster.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from gossip.core.host import is_same_host
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.probe_queue import PendingProbe, ProbeReason
 from gossip.core.settings import Settings
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.legacy_table import EntryRules, parse_entry
-from gossip.core.wire.record import Record
+from gossip.core.wire.record import Record, parse_record
 
 ADDRESS_REUSED = "address_reused"
+FOREIGN_SEED = "other_cluster"
+_JOINING_S = 3.0  # start times are whole seconds
 
 
 def identifies_cluster(settings: Settings) -> bool:
@@ -50,21 +54,54 @@ def has_unexplained_key(
     return known.entry is not None and key != (known.record.key if known.record is not None else None)
 
 
-def lists_only_unknown_nodes(
-    membership: Membership, peer: Address, lines: Iterable[bytes], rules: EntryRules
-) -> bool:
-    """Return whether the legacy table of `peer` lists at least one other node, and none of this cluster.
+def list_other_nodes(peer: Address, lines: Iterable[bytes], rules: EntryRules) -> list[Entry]:
+    """Return the entries of the nodes that the lines of a reply list, apart from its sender `peer`."""
+    entries = []
+    for line in lines:
+        record = parse_record(line)
+        entry = parse_entry(line, rules) if record is None else record.entry
+        if isinstance(entry, Entry) and entry.address != peer:
+            entries.append(entry)
+    return entries
 
-    The addresses of suspects and tombstones may have been reused too, so they count as unknown.
+
+def lists_this_cluster(membership: Membership, listed: Iterable[Entry]) -> bool:
+    """Return whether a peer's table has this node, a seed, a live member, or an entry that this node holds.
+
+    The addresses of suspects, tombstones and members from the snapshot may have been reused too.
     """
     table = membership.table
-    has_unknown_node = False
-    for line in lines:
-        entry = parse_entry(line, rules)
-        if not isinstance(entry, Entry) or entry.address == peer:
-            continue
-        is_live_member = entry.address in table and not membership.detector.failed_probes(entry.address)
-        if is_live_member or line in table.lines or entry.address == table.local_record.address:
-            return False
-        has_unknown_node = True
-    return has_unknown_node
+    for entry in listed:
+        address = entry.address
+        if address == table.local_record.address or entry.line in table.lines:
+            return True
+        is_confirmed = address not in membership.restored or address in membership.tombstones.seeds
+        if address in table and is_confirmed and not membership.detector.failed_probes(address):
+            return True
+    return False
+
+
+def is_former_host(
+    membership: Membership, peer: Address, record: Record | None, probes: Sequence[PendingProbe]
+) -> bool:
+    """Return whether the node that presents `record` is the host that was last known at its address."""
+    reported = (probe.record for probe in probes if probe.record is not None)
+    former = membership.last_record_of(peer) or next(reported, None)
+    if former is not None:
+        return is_same_host(former, record)
+    was_legacy_peer = membership.lookup(peer) is not None
+    return was_legacy_peer and (record is None or is_same_host(record, None))
+
+
+def may_be_joining(record: Record | None, wall: float) -> bool:
+    """Return whether a node has started so recently that its seeds may not have answered yet."""
+    return record is not None and abs(wall - (record.started_at or 0)) < _JOINING_S
+
+
+def is_foreign_seed(membership: Membership, seed: Address, listed: Sequence[Entry]) -> bool:
+    """Return whether a new seed lists other nodes, but no current or former member, while members remain."""
+    if not (listed and membership.table):
+        return False
+    addresses = [seed, *(entry.address for entry in listed)]
+    own = membership.table.local_record.address
+    return not any(address == own or membership.lookup(address) for address in addresses)

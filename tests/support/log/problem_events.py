@@ -66,6 +66,7 @@ MOMENTARY_EVENTS: Final[Mapping[str, str]] = {
     "hint_disproved": "one hint was wrong; a peer that keeps sending such hints is `member_distrusted`",
     "offset_damaged": "the node sends the spool again",
     "own_entry_refuted": "the node has corrected the entry",
+    "cluster_changed": "the node continues in its new cluster",
     "own_key_made": "the node continues with its new key",
     "program_gone": "the node exits",
     "pull_failed": "one request failed; a peer that keeps failing is `member_dead` or `seed_failing`",

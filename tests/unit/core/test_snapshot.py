@@ -140,7 +140,7 @@ def test_a_snapshot_round_trips(kept: Snapshot, later_s: int, mono: float) -> No
     beliefs = RecordMerger(LIVE, membership, membership.table, hearsay, own)
     restore_snapshot(membership, kept, now, own)
     membership.assume_alive()
-    taken = take_snapshot(membership, own, UserMessages(LIVE, own, beliefs, now), now)
+    taken = take_snapshot(membership, own, UserMessages(LIVE, own, beliefs, now), (), now)
     assert taken == replace(kept, identity=own.identity, origin=Origin(name=""), forgotten=())
     assert own.identity == Identity(kept.identity.secret, own.record.incarnation_ms)
 

@@ -1,0 +1,97 @@
+"""A node that restarts with its data and new seeds moves alone, or stays in its cluster with its key."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.compat.released_version import PREVIOUS
+from tests.support.polling import wait_until
+from tests.support.processes import HOST, LONG_TIMEOUTS, Node, Spawn, free_ports, settings
+
+
+class Hosts:
+    """Starts nodes by name. Each name keeps its port and its data directory."""
+
+    def __init__(self, spawn: Spawn, directory: Path) -> None:
+        self._spawn = spawn
+        self._directory = directory
+        self._ports: dict[str, int] = {}
+
+    def start(self, name: str, seed: str = "", kind: type[Node] = Node) -> Node:
+        port = self._ports.setdefault(name, free_ports(1)[0])
+        own = settings(node__data_dir=self._directory / name)
+        seeds = ["--join", seed] if seed else []
+        node: Node = self._spawn(kind, port, "--name", name, *own, *LONG_TIMEOUTS, *seeds)
+        return node
+
+
+@pytest.fixture
+def hosts(spawn: Spawn, tmp_path: Path) -> Hosts:
+    return Hosts(spawn, tmp_path)
+
+
+def wait_for_members(node: Node, *names: str) -> None:
+    def list_alive() -> set[str]:
+        return {row["name"] for row in json.loads(node.ask("members --json")[0]) if row["status"] == "ok"}
+
+    wait_until(lambda: list_alive() == {*names}, lambda: f"{names}, found {list_alive()}")
+
+
+@pytest.mark.parametrize("kind", [Node, PREVIOUS], ids=["current", "previous release"])
+def test_hosts_move_to_another_cluster_one_by_one(hosts: Hosts, kind: type[Node]) -> None:
+    staging = hosts.start("staging", kind=kind)
+    production = hosts.start("production", kind=kind)
+    movers = {name: hosts.start(name, staging.address, kind) for name in ("web-1", "web-2")}
+    for mover in movers.values():
+        wait_for_members(mover, "staging", *movers)
+    wait_for_members(staging, "staging", *movers)
+    movers["web-1"].ask("state 7")
+
+    for name, mover in movers.items():
+        assert mover.stop() == 0
+        movers[name] = hosts.start(name, production.address)
+        assert movers[name].wait_event("cluster_changed")[0]["seed"] == production.address
+        staging.wait_event("address_reused", peer=mover.address)
+        production.wait_event("member_added", member=mover.address)
+    for node in (production, *movers.values()):
+        wait_for_members(node, "production", *movers)
+    wait_for_members(staging, "staging")
+    assert json.loads(movers["web-1"].ask("state --json")[0])["state"] == 7
+
+
+def test_a_seed_that_joined_while_the_node_was_stopped_is_in_its_cluster(hosts: Hosts) -> None:
+    first = hosts.start("first")
+    web = hosts.start("web", first.address)
+    wait_for_members(web, "first", "web")
+    wait_for_members(first, "first", "web")
+    assert web.stop() == 0
+    second = hosts.start("second", first.address)
+    wait_for_members(second, "first", "second")
+
+    web = hosts.start("web", second.address)
+    for node in (first, second, web):
+        wait_for_members(node, "first", "second", "web")
+    assert not web.events("cluster_changed")
+
+
+def test_a_node_whose_new_seed_is_down_stays_and_checks_again_at_its_next_start(
+    hosts: Hosts, spawn: Spawn
+) -> None:
+    staging = hosts.start("staging")
+    web = hosts.start("web", staging.address)
+    wait_for_members(web, "staging", "web")
+    assert web.stop() == 0
+    (port,) = free_ports(1)
+
+    web = hosts.start("web", f"{HOST}:{port}")
+    wait_for_members(web, "staging", "web")
+    assert not web.events("cluster_changed")
+    assert web.stop() == 0
+
+    spawn(Node, port, "--name", "production").ask("status")
+    web = hosts.start("web", f"{HOST}:{port}")
+    web.wait_event("cluster_changed")
+    wait_for_members(web, "production", "web")
