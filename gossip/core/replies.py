@@ -413,10 +413,10 @@ class ReplyHandler:
             return NeedsTable()
         if listed := self._list_other_nodes(reply):
             return None if lists_this_cluster(membership, listed) else Invalid(ADDRESS_REUSED)
-        if not is_former_host(membership, reply.peer, record, reply.request.probes):
-            return Invalid(ADDRESS_REUSED)
         if reply.peer not in membership.tombstones.seeds and may_be_joining(record, reply.now.wall):
             return MayBeJoining()
+        if not is_former_host(membership, reply.peer, record, reply.request.probes):
+            return Invalid(ADDRESS_REUSED)
         return None
 
     def _list_other_nodes(self, reply: _Reply) -> list[Entry]:

@@ -102,10 +102,13 @@ CORE_LAYERS = FOUNDATION | {
     "views": "detection membership dissemination",
     "origin": "",
     "snapshot": "membership views user_messages origin",
+    "cluster_move": "membership snapshot",
     "merge": "membership dissemination user_messages",
     "replies": "detection membership dissemination views merge",
     "liveness": "detection membership dissemination",
-    "node": "detection membership dissemination views user_messages snapshot merge replies liveness",
+    "node": """
+        detection membership dissemination views user_messages snapshot cluster_move merge replies liveness
+    """,
     "adversarial_node": "adversary snapshot node",
 }
 CORE_MAY_IMPORT = {

@@ -22,7 +22,9 @@ class Hosts:
 
     def start(self, name: str, seed: str = "", kind: type[Node] = Node) -> Node:
         port = self._ports.setdefault(name, free_ports(1)[0])
-        own = settings(node__data_dir=self._directory / name)
+        own = settings(
+            node__data_dir=self._directory / name, hooks__run=json.dumps(["true"]), notify__urls="exec:true"
+        )
         seeds = ["--join", seed] if seed else []
         node: Node = self._spawn(kind, port, "--name", name, *own, *LONG_TIMEOUTS, *seeds)
         return node

@@ -141,7 +141,7 @@ def test_a_snapshot_round_trips(kept: Snapshot, later_s: int, mono: float) -> No
     restore_snapshot(membership, kept, now, own)
     membership.assume_alive()
     taken = take_snapshot(membership, own, UserMessages(LIVE, own, beliefs, now), (), now)
-    assert taken == replace(kept, identity=own.identity, origin=Origin(name=""), forgotten=())
+    assert taken == replace(kept, identity=own.identity, origin=Origin(name=""), forgotten=(), seeds=())
     assert own.identity == Identity(kept.identity.secret, own.record.incarnation_ms)
 
 

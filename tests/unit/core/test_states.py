@@ -129,9 +129,8 @@ class Subject:
         if A in self.node._requests:  # after a probe, a new key would first need the peer's whole table
             self.node.abandon_request(A, self.world.now)
         self.open_request()
-        self.world.reply(
-            A, sign_record(A, int(1000 * self.world.now.wall), 0, "db", {}, "", secret_of(C), ED)
-        )
+        record = sign_record(A, int(1000 * self.world.now.wall), 0, "db", {}, "", secret_of(C), ED)
+        self.world.reply(A, record, self.node.local_record.entry)  # it has joined this cluster
 
     def host_returned(self):
         wall = int(self.world.now.wall)
