@@ -142,8 +142,10 @@ class Obsolete(Struct, frozen=True):
     """The peer got a tombstone while the request was open."""
 
 
-ClusterDoubt = NeedsTable | MayBeJoining | ForeignSeed
-Outcome = Answered | Leaving | NotAdmitted | Contradicting | Invalid | OtherCluster | ClusterDoubt | Obsolete
+UnknownAffiliation = NeedsTable | MayBeJoining | ForeignSeed
+Outcome = (
+    Answered | Leaving | NotAdmitted | Contradicting | Invalid | OtherCluster | UnknownAffiliation | Obsolete
+)
 
 
 class _Reply(Struct, frozen=True):
