@@ -11,7 +11,8 @@ from gossip.core.text import MAX_CAUSE_CHARS, escape_invisible, printable, short
 _TEXT_MAX = 200  # characters of untrusted text to display
 REJECTION_REASONS = {  # why a peer that responded was not admitted
     "cluster_mismatch": "it belongs to another cluster",
-    "address_reused": "it has a new key and knows only members of another cluster",
+    "address_reused": "it has a new key and knows no member of this cluster",
+    "other_cluster": "it knows no member of this cluster",
     "no_own_entry": "its table has no entry for itself",
     "rejected_lines": "most of its lines are invalid; pull --raw shows them",
     "table_full": "this node already has gossip.max_members members",

@@ -1,8 +1,5 @@
 """How `members`, `watch`, `history` and `retire` read the bare words of a selection.
 
-This reading is frozen. A word can be a host or a check, so any better guess changes the result of somebody's
-script. A new way to select is an option, like `members --health`.
-
 First, each word narrows what the previous ones have left: `members 'web-*' '*-1'` lists only web-1. If that
 leaves nobody, as for `web-1 db-1`, the words are alternatives, as in any `Selector`.
 

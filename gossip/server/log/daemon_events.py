@@ -95,6 +95,16 @@ class OwnKeyGenerated(Event, name="own_key_made", module="store", level="warning
     moved_to: str = ""
 
 
+class ClusterChanged(Event, name="cluster_changed", module="store", level="warning"):
+    """The new seeds in `node.join` know none of the saved members, so this node has moved to their cluster.
+
+    It has forgotten those members and generated a new key. To merge the two clusters instead, use `join`.
+    """
+
+    seed: Address
+    forgotten: int
+
+
 class SnapshotFailed(
     Event, name="snapshot_failed", module="store", level="error", repeats=("path", "reason")
 ):

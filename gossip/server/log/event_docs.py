@@ -51,8 +51,8 @@ FIELD_DOCS: Final[Mapping[str, str]] = {
     "allowance_s": "how much of `suspected_s` was the extra time that this node allowed "
     "because it was short of CPU",
     "against": "why the peer is not a member, or why its table was ignored: `cluster_mismatch`, "
-    "`address_reused`, `contradicts_certificate`, `no_own_entry`, `rejected_lines`, `table_full`, "
-    "`too_many_on_ip` or `not_allowed` (`gossip.allow`)",
+    "`address_reused`, `other_cluster`, `contradicts_certificate`, `no_own_entry`, `rejected_lines`, "
+    "`table_full`, `too_many_on_ip` or `not_allowed` (`gossip.allow`)",
     "ahead_s": "how far the last timestamp was ahead of the clock",
     "address": "this node's advertised address",
     "alias": "the extra address",
@@ -166,6 +166,8 @@ _EVENT_FIELD_DOCS: Final[Mapping[str, str]] = {
     "member_steady.after_s": "how long the member was flapping",
     "problem_announced.why": "the reason, in at most 80 characters; may be empty",
     "member_well.after_s": "how long the member was unhealthy or drained",
+    "cluster_changed.seed": "a seed in the new cluster",
+    "cluster_changed.forgotten": "the number of saved members that this node has forgotten",
     "join_failed.reason": "why the pull failed, why the responding node was not admitted, or why the name "
     "could not be resolved",
     "pull_failed.reason": "`refused`, `timeout`, `reset` or `unreachable`; `no_descriptors`, `no_local_port` "
