@@ -14,7 +14,7 @@ from gossip.core.text import format_count, printable
 from gossip.ops.doctor.findings import Finding
 from gossip.server.api import Problem
 from gossip.server.net.outbound.http_client import HttpClient
-from gossip.server.net.outbound.http_messages import Content, RequestError
+from gossip.server.net.outbound.http_messages import Content, RequestError, Stage
 
 _CONNECT_TIMEOUT_S = 3.0
 
@@ -76,9 +76,11 @@ def check_receivers(urls: Sequence[str], failing: Mapping[str, str]) -> Iterator
     test = adapt_references("`gossipd.py notify --test --config FILE`")
     for receiver, error in _find_unreachable([*map(parse_receiver, urls)]):
         if receiver.name not in failing:
-            # The service may have a proxy or CAs that this shell lacks. Both matter only for HTTPS.
-            is_certain = urlsplit(receiver.url).scheme == "http" or isinstance(
-                error.__cause__, ConnectionRefusedError
+            # The service may have CAs or a proxy that this shell lacks. Both matter only for HTTPS.
+            is_certain = (
+                urlsplit(receiver.url).scheme == "http"
+                or error.stage is Stage.PROXY
+                or isinstance(error.__cause__, ConnectionRefusedError)
             )
             found = f"cannot connect to {receiver.name} ({error.stage}): {error.reason}"
             do = f"check notify.urls, the network and https_proxy, then confirm with {test}"

@@ -19,6 +19,7 @@ from gossip.server.log.ship.http_transport import HttpTransport
 from gossip.server.log.ship.relp_transport import RelpTransport
 from gossip.server.log.ship.transports import UnixTransport
 from gossip.server.net.outbound import dial
+from gossip.server.net.outbound.http_messages import RequestError, Stage
 from gossip.server.net.outbound.https import disconnect
 
 _CONNECT_TIMEOUT_S: Final = 3.0
@@ -26,7 +27,10 @@ _REMEDY: Final = "check the collector, log.sinks and the network; until then, ev
 
 
 def check_collectors(log: LogSettings) -> Iterator[Finding]:
-    """Test all collectors concurrently. A failure is only a note, because a node runs without them."""
+    """Test all collectors concurrently. A failure is only a note, because a node runs without them.
+
+    A proxy's failure is the exception: a refusal does not end when the collector comes up.
+    """
     attempts: dict[str, gevent.Greenlet] = {}
     for _, sink in list_sinks(log):
         if not sink.is_local:
@@ -41,7 +45,8 @@ def _check_collector(name: str, sink: Sink) -> Finding:
         untested = _connect(sink)
     except OSError as error:
         reason = printable(explain_failure(error, sink))
-        return Finding("note", "log", f"cannot connect to {name}: {reason}", _REMEDY)
+        is_proxy = isinstance(error.__context__, RequestError) and error.__context__.stage is Stage.PROXY
+        return Finding("fail" if is_proxy else "note", "log", f"cannot connect to {name}: {reason}", _REMEDY)
     if sink.scheme.transport == "udp":
         return Finding("note", "log", f"{name} uses UDP, which has no connections; not tested: {untested}")
     accepted = "TLS connections" if sink.is_tls else "connections"

@@ -64,6 +64,7 @@ from gossip.ops.doctor.fallback_checks import (
 )
 from gossip.ops.doctor.findings import Finding, omit_older_losses, report_problem
 from gossip.ops.doctor.neighbour_table import check_neighbour_tables
+from gossip.ops.doctor.proxy_variables import adopt_proxy_variables
 from gossip.ops.doctor.settings_files import (
     describe_checked_files,
     report_files,
@@ -237,6 +238,7 @@ def _find_node(
     try:
         with closing(ControlClient(connect_to_node(target))) as node:
             settings, running = _read_running_node(node)
+            adopt_proxy_variables(node.pid)
             stopped = [*find_stopped_nodes(target, has_answered=True)]
             with suppress(OSError):  # so that relative paths mean what they mean to the node
                 call_disk(node.directory or ".", partial(os.chdir, node.directory or "."))
@@ -730,7 +732,7 @@ def _check_security(
         without_secret = running.in_plain_text[:_MEMBERS_NAMED] if running else ()
         yield report_problem(own_problems.describe_open_node(settings, without_secret))
     elif settings.tls.mode != "require":
-        found = "TLS is not required (see --secret): anyone who can reach this node can read its member list"
+        found = "TLS is not required (see --secret): any host in gossip.allow can join and read the members"
         yield Finding("note", "tls", found)
 
 

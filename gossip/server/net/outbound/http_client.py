@@ -5,12 +5,11 @@ the stage that failed. One deadline covers all stages and all redirects, and no 
 All sockets are gevent's, so the client blocks only its greenlet, with or without monkey patches.
 
 Only HTTPS requests can go through a proxy; plain HTTP is assumed to stay on the local network. If the proxy
-fails, refuses the host or uses up half of the deadline, the client connects directly.
+fails or refuses the host, the request fails, as with curl: a proxy may be there to control what leaves.
 """
 
 from __future__ import annotations
 
-import errno
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from math import inf
@@ -92,8 +91,7 @@ class HttpClient:
         self._peer: tuple[_Origin, TlsOptions] | None = None
         self._connected_at = 0.0
         self._stage = Stage.LOOKUP
-        self._proxy_failure = ""  # set while connecting directly after the proxy has failed
-        self._proxy_timeout_s: float | None = None
+        self._proxy_name = ""  # for errors in the stage PROXY
 
     @property
     def connection(self) -> Any:
@@ -124,7 +122,6 @@ class HttpClient:
         """
         parts = urlsplit(url)
         has_left_origin = False
-        self._proxy_timeout_s = None if timeout_s is None else timeout_s / 2
         deadline = Timeout(timeout_s)
         try:
             with deadline:
@@ -202,50 +199,43 @@ class HttpClient:
         return response
 
     def _connect(self, origin: _Origin, tls: TlsOptions) -> None:
-        """Replace the connection by one to `origin`, through the proxy if possible. Raises RequestError."""
+        """Replace the connection by one to `origin`, through any proxy for it. Raises RequestError."""
         self.close()
-        self._proxy_failure = ""
         if self._use_proxy and origin.scheme == "https":
-            self._try_proxy(origin)
+            self._open_tunnel(origin)
         if self._sock is None:
             with self._in_stage(Stage.LOOKUP):
                 addresses = dial.lookup_addresses(origin.host, origin.port)
             self._on_lookup()
             with self._in_stage(Stage.CONNECT):
                 self._sock = dial.connect_to_any(addresses)
-        self._proxy_failure = ""
         if origin.scheme == "https":
             with self._in_stage(Stage.TLS):
                 self._sock = start_tls(self._sock, origin.host, tls)
         self._peer = (origin, tls)
         self._connected_at = monotonic()
 
-    def _try_proxy(self, origin: _Origin) -> None:
-        """Open a CONNECT tunnel to `origin` if the environment names a proxy, or record why that failed."""
+    def _open_tunnel(self, origin: _Origin) -> None:
+        """Open a CONNECT tunnel to `origin` if the environment names a proxy for it. Raises RequestError."""
         from gossip.server.net.outbound.http_proxy import find_proxy  # urllib.request is slow to import
 
         self._stage = Stage.PROXY
+        self._proxy_name = "proxy"
         try:
             proxy = find_proxy(origin.host, origin.port)
         except ValueError as error:
-            self._proxy_failure = f"the proxy in https_proxy or all_proxy is unusable: {error}"
-            return
+            raise self._failure(f"https_proxy or all_proxy is unusable: {error}") from None
         if proxy is None:
             return
         address = _Origin.of(proxy)
+        self._proxy_name = f"proxy {address.authority}"
         headers = {"Host": origin.authority, **url_authorization(proxy, "Proxy-Authorization")}
-        try:
-            with Timeout(self._proxy_timeout_s, TimeoutError(errno.ETIMEDOUT, "no answer")):
-                self._sock = dial.open_socket(address.host, address.port)
-                response, _ = self._exchange(self._sock, "CONNECT", origin.authority, headers, b"", 0)
-        except OSError as error:
-            self._proxy_failure = f"proxy {address.authority}: {describe_request_error(error)}"
-        else:
-            if 200 <= response.status < 300:
-                return
+        with self._in_stage(Stage.PROXY):
+            self._sock = dial.open_socket(address.host, address.port)
+            response, _ = self._exchange(self._sock, "CONNECT", origin.authority, headers, b"", 0)
+        if not 200 <= response.status < 300:
             status = f"HTTP {response.status} {printable(response.reason, _REASON_CHARS_MAX)}".strip()
-            self._proxy_failure = f"proxy {address.authority} refused the connection: {status}"
-        self.close()
+            raise self._failure(f"refused the connection: {status}")
 
     @contextmanager
     def _in_stage(self, stage: Stage) -> Iterator[None]:
@@ -257,12 +247,9 @@ class HttpClient:
             raise self._failure(describe_request_error(error)) from error
 
     def _failure(self, reason: str, *, is_timeout: bool = False) -> RequestError:
-        """Return the error for the current stage. If the proxy failed first, the error says so."""
-        if self._proxy_failure:
-            reason = f"{self._proxy_failure}; direct connection: {reason}"
-            return RequestError(Stage.PROXY, reason, is_timeout=is_timeout)
+        """Return the error for the current stage."""
         if self._stage is Stage.PROXY:
-            reason = f"proxy: {reason}"
+            reason = f"{self._proxy_name}: {reason}; to connect directly, add the host to no_proxy"
         return RequestError(self._stage, reason, is_timeout=is_timeout)
 
 

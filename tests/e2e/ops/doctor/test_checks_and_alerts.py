@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import socket
 
 import pytest
@@ -107,3 +108,15 @@ def test_doctor_names_the_servers_that_the_balancer_cannot_reach(spawn, capsys):
         assert run_doctor() == [("note", found)]
         with socket.create_server((HOST, closed)):
             assert run_doctor() == []
+
+
+def test_receivers_are_tried_through_the_proxy_of_the_running_node(
+    spawn: Spawn, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    port, proxy, receiver = free_ports(3)
+    monkeypatch.setattr("os.environ", os.environ.copy())  # doctor changes it
+    prefix = ("env", "no_proxy=", "NO_PROXY=", f"https_proxy={HOST}:{proxy}")
+    node: Node = spawn(Node, port, *settings(notify__urls=f"https://{HOST}:{receiver}/"), prefix=prefix)
+    node.ask("members")
+    assert main(["doctor", node.address]) == 1
+    assert f"proxy {HOST}:{proxy}: refuses connections" in capsys.readouterr().out

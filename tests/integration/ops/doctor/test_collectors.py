@@ -69,3 +69,11 @@ def test_a_local_syslog_socket(tmp_path: Path, kind: int) -> None:
             daemon.listen()
         assert check(url).severity == "ok"
     assert check(url).message.startswith("cannot connect")
+
+
+def test_a_proxy_that_fails_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+    proxy, collector = free_ports(2)
+    monkeypatch.setenv("https_proxy", f"{HOST}:{proxy}")
+    monkeypatch.setenv("no_proxy", "")
+    finding = check(f"https://{HOST}:{collector}/")
+    assert finding.severity == "fail" and "no_proxy" in finding.message

@@ -14,7 +14,7 @@ from gevent.pywsgi import WSGIServer
 from gevent.server import StreamServer
 
 from gossip.common.config.receivers import parse_receiver
-from gossip.features.alerts.delivery import send_alert
+from gossip.features.alerts.delivery import NotDelivered, send_alert
 from gossip.features.alerts.formatting import AlertMessage
 from tests.support.processes import free_ports
 from tests.support.tls import named_ca
@@ -89,9 +89,12 @@ def test_a_message_goes_through_the_proxy(chat: str, proxy: str, monkeypatch: py
 @pytest.mark.parametrize(
     "named", ["http://127.0.0.1:{port}", "127.0.0.1:{port}", "socks5://127.0.0.1:1", "x y"]
 )
-def test_a_broken_proxy_falls_back_to_a_direct_connection(
+def test_a_broken_proxy_is_bypassed_only_for_hosts_in_no_proxy(
     chat: str, named: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("https_proxy", named.format(port=free_ports(1)[0]))
+    with pytest.raises(NotDelivered, match="no_proxy"):
+        post(chat)
+    monkeypatch.setenv("no_proxy", SITE)
     post(chat)
     assert ASKED == [b"the chat"]

@@ -103,9 +103,9 @@ def test_each_failure_names_its_stage(scripted: StartServer, monkeypatch: pytest
 def test_a_timeout_names_its_stage(silent: str, monkeypatch: pytest.MonkeyPatch) -> None:
     errors = [failure(f"{scheme}://{silent}/", timeout_s=0.3) for scheme in ("http", "https")]
     monkeypatch.setenv("https_proxy", silent)
-    errors.append(failure(f"https://{silent}/", timeout_s=0.3))  # after the proxy, connects directly
-    assert [error.stage for error in errors] == [Stage.RECEIVER, Stage.TLS, Stage.TLS]
-    assert all(error.is_timeout and error.reason.endswith("no answer within 0.3 s") for error in errors)
+    errors.append(failure(f"https://{silent}/", timeout_s=0.3))
+    assert [error.stage for error in errors] == [Stage.RECEIVER, Stage.TLS, Stage.PROXY]
+    assert all(error.is_timeout and "no answer within 0.3 s" in error.reason for error in errors)
 
 
 def test_the_deadline_covers_a_response_that_trickles_in() -> None:
@@ -144,15 +144,14 @@ def test_tls_options_apply_to_one_request(site: WebCollector, trusting: TlsOptio
             assert caught.value.stage is Stage.TLS
 
 
-def test_a_refusing_proxy_is_bypassed_and_reported_if_that_fails_too(
+def test_a_refusing_proxy_is_not_bypassed(
     site: WebCollector, trusting: TlsOptions, scripted: StartServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("https_proxy", scripted("HTTP/1.1 407 Who are you\n\n"))
-    assert HttpClient(use_proxy=True).request("GET", f"https://{site.address}/", tls=trusting).status == 200
-    error = failure(f"https://{HOST}:{free_ports(1)[0]}/")
+    error = failure(f"https://{site.address}/", tls=trusting)
     assert error.stage is Stage.PROXY and "pass" not in error.reason
-    assert "refused the connection: HTTP 407 Who are you; direct connection: refuses" in error.reason
-    assert [method for method, *_ in REQUESTS] == ["CONNECT"] * 2
+    assert "refused the connection: HTTP 407 Who are you" in error.reason and "no_proxy" in error.reason
+    assert [method for method, *_ in REQUESTS] == ["CONNECT"]
 
 
 def test_an_unusable_proxy_setting_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -321,11 +320,9 @@ print(HttpClient().request("GET", url, tls=TlsOptions(verify=False)).text)
     assert done.stdout.split() == ["False", "up"], done.stderr
 
 
-def test_a_silent_proxy_is_bypassed_and_reported_if_that_fails_too(
+def test_a_silent_proxy_is_not_bypassed(
     site: WebCollector, trusting: TlsOptions, silent: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("https_proxy", silent)
-    client = HttpClient(use_proxy=True)
-    assert client.request("GET", f"https://{site.address}/", tls=trusting, timeout_s=2).status == 200
-    error = failure(f"https://{HOST}:{free_ports(1)[0]}/", timeout_s=1)
-    assert error.stage is Stage.PROXY and "no answer; direct connection: refuses" in error.reason
+    error = failure(f"https://{site.address}/", tls=trusting, timeout_s=1)
+    assert error.stage is Stage.PROXY and "no_proxy" in error.reason

@@ -1,0 +1,25 @@
+"""Let `doctor` connect through the proxy of the running node, which the operator's shell may not name."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Final
+
+_NAMES: Final = ("https_proxy", "all_proxy", "no_proxy")  # in either case
+
+
+def adopt_proxy_variables(pid: int) -> None:
+    """Replace this process's proxy variables by those of the process `pid`.
+
+    They stay as they are if that environment cannot be read, as without /proc or as another user.
+    """
+    try:
+        entries = os.fsdecode(Path(f"/proc/{pid}/environ").read_bytes()).split("\0")
+    except OSError:
+        return
+    for name in [name for name in os.environ if name.lower() in _NAMES]:
+        del os.environ[name]
+    for name, _, value in (entry.partition("=") for entry in entries):
+        if name.lower() in _NAMES:
+            os.environ[name] = value
