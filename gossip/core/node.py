@@ -507,11 +507,13 @@ class Node:
         """Return the reply to a client's first line, which is b"" if the client sent nothing.
 
         Return None for a stream hello or a user query. The driver must pass those to
-        `handle_inbound_stream` or `handle_query`.
+        `handle_inbound_stream` or `handle_query`. A client outside `gossip.allow` gets an empty reply.
         """
         self._self_check.observe_inbound(client_host, is_native=bool(request))
         if request.startswith((b"#stream ", QUERY_PREFIX)):
             return None
+        if not self.membership.allows_client(client_host):
+            return b""
         self.early_leave.observe_request(client_host, now.mono, is_native=bool(request))
         self.membership.handle_inbound_connection(client_host, now)
         return self._build_reply(client_host, request, now)

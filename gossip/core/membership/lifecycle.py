@@ -540,6 +540,14 @@ class Membership:
         networks = self._settings.current.gossip.allow
         return not networks or is_in_networks(node.host, networks)
 
+    def allows_client(self, host: str) -> bool:
+        """Return whether the IP `host` may read from the gossip port: it is allowed, or is this host's."""
+        settings = self._settings.current
+        if not settings.gossip.allow or is_in_networks(host, settings.gossip.allow):
+            return True
+        own = (settings.node.listen, settings.node.advertise)
+        return host in ("127.0.0.1", "::1", *(each.rpartition(":")[0].strip("[]") for each in own))
+
     def is_unwelcome(self, node: Address) -> bool:
         """Return whether the node is banned or outside `gossip.allow`."""
         return self.tombstones.is_banned(node) or not self.allows(node)
@@ -561,7 +569,7 @@ class Membership:
         `certificate_ips` is None if the connection has no certificate that limits its addresses. No signature
         is verified here.
         """
-        if not self.allows(client):
+        if not (self.allows(client) and self.allows_client(host)):
             return "not_allowed"
         if self.tombstones.is_banned(client):
             return "blacklisted"

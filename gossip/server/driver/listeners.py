@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from gossip.common.util.exhaustion import exhausted_resource
 from gossip.core.effects import ReplyStep
+from gossip.core.events import ClientRefused
 from gossip.core.node import Node
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address, split_host_port
@@ -86,7 +87,10 @@ class Listeners:
 
     def _reply(self, client_ip: str, request: bytes) -> bytes | Iterator[ReplyStep] | None:
         """Return the core's reply to a request line, or None if the line opens a stream or query."""
-        return self._node.reply_to(client_ip, request, now())
+        reply = self._node.reply_to(client_ip, request, now())
+        if reply == b"" and not self._node.membership.allows_client(client_ip):
+            self._supervisor.emit(ClientRefused(client_ip, "not_allowed"))
+        return reply
 
     def _on_exhausted(self, error: OSError) -> None:
         if time.monotonic() >= self._exhaustion_muted_until:

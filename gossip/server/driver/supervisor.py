@@ -24,13 +24,13 @@ _RECOVERY_S = 10.0  # longer than any component's retry interval, so a lasting s
 
 
 class Supervisor:
-    """Holds the node's stop flag and exit status. `emit` receives the events about exhausted resources."""
+    """Holds the node's stop flag and exit status. `emit` logs an event that may affect its problems."""
 
     def __init__(self, log: NodeLog, emit: Callable[[Event], None]) -> None:
         self.log = log
         self.stopping = Flag()
         self.exit_status = 0
-        self._emit = emit
+        self.emit = emit
         self._recovery_timers: dict[str, Greenlet] = {}
 
     @contextmanager
@@ -60,9 +60,9 @@ class Supervisor:
         if resource in self._recovery_timers:
             self._recovery_timers[resource].kill(block=False)
         else:
-            self._emit(daemon_events.ResourceExhaustionBegan(resource))
+            self.emit(daemon_events.ResourceExhaustionBegan(resource))
         self._recovery_timers[resource] = gevent.spawn_later(_RECOVERY_S, self._report_recovery, resource)
 
     def _report_recovery(self, resource: str) -> None:
         del self._recovery_timers[resource]
-        self._emit(daemon_events.ResourceExhaustionEnded(resource))
+        self.emit(daemon_events.ResourceExhaustionEnded(resource))

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from gossip.core import events as ev
 from gossip.core.settings import Settings
 from gossip.core.wire.address import Address, is_in_networks
-from gossip.core.wire.messages import encode_suspect
+from gossip.core.wire.messages import ASK, encode_suspect
 from tests.support.core.harness import (
     OUTSIDER,
     OWN,
@@ -151,3 +151,18 @@ def test_a_seed_outside_is_reported_and_its_table_ignored() -> None:
     world.node.connect(OUTSIDER, at(world.mono))
     world.fail(OUTSIDER)
     assert (world.accepted_records(), world.blacklisted()) == ({}, {})
+
+
+def test_a_client_outside_gets_no_reply_of_any_kind() -> None:
+    world = at_home()
+    world.admit(A)
+    for request in (b"", ASK, world.node.anti_entropy.build_pull(world.now)):
+        assert world.node.reply_to(OUTSIDER.host, request, world.now) == b""
+        assert world.node.reply_to(B.host, request, world.now)
+        assert world.node.reply_to("127.0.0.1", request, world.now)
+
+
+def test_a_client_outside_cannot_open_a_stream_by_advertising_an_allowed_address() -> None:
+    world = NodeHarness(gossip={"allow": HOME, "trust_advertised": True})
+    stream, out = world.open_inbound(A, host=OUTSIDER.host)
+    assert closed_streams(out) == [stream]
