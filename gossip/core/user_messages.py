@@ -20,9 +20,10 @@ from collections.abc import Mapping, Sequence, Set
 from typing import Final, NamedTuple, TypeVar
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gossip.core.effects import Instant
-from gossip.core.events import MessageRejection
+from gossip.core.events import Event, MessageRejection, QueryReceived, UserEventReceived
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.local_node import LocalNode
 from gossip.core.membership.table import hash_line
@@ -117,6 +118,13 @@ def describe_size_error(what: str, payload: bytes, max_bytes: int) -> str:
 def describe_rejection(reason: str) -> str:
     """Explain a `ClientRejection` to the user of the refused node. "It" is the node that refused."""
     return _REJECTIONS.get(reason, f"of the error {reason}")
+
+
+def withhold_text(event: Event) -> Event:
+    """Return an event as others than its recipients may see it: a user's text is replaced by its size."""
+    if not isinstance(event, UserEventReceived | QueryReceived) or event.name == RETIRE_QUERY:
+        return event
+    return replace(event, text=event.text and "…", bytes=len(event.text.encode("utf-8", "replace")))
 
 
 def parse_user_message(line: bytes) -> UserMessage | None:

@@ -55,7 +55,8 @@ def test_events_reach_all_nodes_and_all_answer_queries(spawn: Spawn, tmp_path: P
 
     assert nodes[0].ask("event deploy v 42") == ["sent deploy to all members"]
     for node in nodes:
-        node.wait_event("hook_finished", on="user:deploy", member=nodes[0].address, output="v 42")
+        node.wait_event("hook_finished", on="user:deploy", member=nodes[0].address, output="…")
+        assert "v 42" not in node.log()
     assert sorted(nodes[1].ask("ask who")) == ["web-0: web-0", "web-1: web-1", "web-2: web-2"]
     assert len(nodes[0].wait_event("hook_finished", on="query:who")) == 1, "a forged question ran a hook"
 
