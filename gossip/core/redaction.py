@@ -1,6 +1,11 @@
 """Replace secrets in settings, URLs and command lines with `…` before they are displayed or logged.
 
-Redaction is heuristic: it recognises the usual places for credentials, and can miss others.
+The log, the metrics and the control socket have readers who cannot read the settings file. So a setting that
+holds commands or URLs is reduced to what identifies each: the program, or the server. Nothing is guessed
+there, because any argument, and any part of a path, may be a password.
+
+Other text, such as a server's answer, has no known structure. `redact_secrets` recognises the usual places
+for credentials in it, and can miss others.
 """
 
 from __future__ import annotations
@@ -40,6 +45,12 @@ _VARIABLE = re.compile(
     r"""(?i)((?<![\w.-])\w{0,40}(?:api_?key|passw(?:or)?d|secret|token)=)(?:"[^"]*"|'[^']*'|[^\s"'&;,]+)"""
 )
 _CLUSTER_SECRET = re.compile(r"(gossipd-secret-)[\w-]+", re.ASCII)
+_URL_PARTS = re.compile(
+    r"(\s*([\w+]+)://(?:…@)?(?:[\w.${}-]*|\[[^]]*\])(?::\d+)?(?![^/?#]))([^#]*)(.*)", re.DOTALL
+)
+_SCHEME = re.compile(r"\s*+(?!(?i:exec):)[\w+]+:/+")
+# A hook's events, and the first word after them. In `exec:PGPASSWORD=x psql`, that word ends at the `=`.
+_PROGRAM = re.compile(r"\s*(?:(?i:exec:)|(?:member|user|query|\*)[^\s/=]*\s*=)?\s*[^\s=]*")
 _registered_secrets: list[str] = []
 
 
@@ -47,6 +58,39 @@ class SecretUrls(str):
     """A setting whose URLs are credentials, such as webhooks. Only their hosts are displayed."""
 
     __slots__ = ()
+
+
+class CommandOrUrl(str):
+    """A hook, health check or log sink. It is displayed as `redact_command_or_url` returns it."""
+
+    __slots__ = ()
+
+
+def redact_command_or_url(text: str) -> str:
+    """Reduce a command to its program, and a URL to its server and gossipd's options. Either may be invalid.
+
+    A sink keeps its path if its protocol has no place for a token there, as with Loki or a Unix socket.
+    """
+    if text.startswith(("file:", "follow:", "stdout", "stderr")) and "," not in text:
+        return redact_secrets(text)
+    scheme = _SCHEME.match(text)
+    if scheme is None:
+        return redact_command(text)
+    text = redact_secrets(text)
+    url = _URL_PARTS.fullmatch(text)
+    if url is None:  # what stands in place of the host and port may be a password
+        return f"{scheme[0]}…"
+    server, kind, target, options = url.groups()
+    sink = COLLECTOR_SCHEMES.get(kind.lower())
+    if target in ("", "/") or (sink is not None and not sink.has_secret_path):
+        return text
+    return f"{server}/…{options}"
+
+
+def redact_command(text: str) -> str:
+    """Return a command line up to the end of its program, with `…` in place of any arguments."""
+    program = _PROGRAM.findall(text)[0]
+    return redact_to_hosts(program) + (" …" if text.removeprefix(program).strip() else "")
 
 
 def redact_setting(value: object) -> object:
@@ -58,8 +102,10 @@ def redact_setting(value: object) -> object:
         value = tuple(f"{name}={_format_entry(item)}" for name, item in value.items())
     if isinstance(value, tuple):
         return tuple(map(redact_setting, value))
-    if isinstance(value, SecretUrls):
+    if isinstance(value, SecretUrls) and not value.startswith("exec:"):
         return redact_to_hosts(value)
+    if isinstance(value, SecretUrls | CommandOrUrl):
+        return redact_command_or_url(value)
     return redact_secrets(value) if isinstance(value, str) else value
 
 
@@ -69,6 +115,8 @@ def _format_entry(item: object) -> str:
         return "{" + ",".join(f"{name}={value}" for name, value in item.items()) + "}"
     if isinstance(item, bool):
         return str(item).lower()
+    if isinstance(item, CommandOrUrl):
+        return redact_command_or_url(item)
     return f"[{','.join(map(str, item))}]" if isinstance(item, tuple | list) else str(item)
 
 

@@ -20,6 +20,7 @@ from gossip.common.config.loader import (
     PartialConfigError,
     advertised_address,
     get_setting_value,
+    redact_given,
 )
 from gossip.core.events import Event
 from gossip.core.redaction import format_setting
@@ -151,7 +152,8 @@ def _describe_values(settings: Settings, loaded: LoadedConfig | None) -> Iterato
     for key, value in values.items():
         *overridden, source = (origin := origins.get(key, Origin(("",)))).sources
         if origin.template is not None and not key.startswith("notify."):
-            value = tuple(origin.template) if isinstance(origin.template, list) else origin.template
+            template = redact_given(key, origin.template)
+            value = tuple(template) if isinstance(template, list) else template
         comment = f"{source}, overrides {' and '.join(overridden)}" if overridden else source
         line = f"{key} = {format_setting(value)}"
         yield f"{line}  # {comment}" if comment else line

@@ -23,10 +23,9 @@ from gossip.common.config.receivers import parse_receiver
 from gossip.common.config.sinks import Sink, list_sinks, needs_spool, parse_sink
 from gossip.common.util.disk import call_disk
 from gossip.common.util.formatting import abbreviate, format_value
-from gossip.common.util.password_redaction import redact_passwords
 from gossip.common.util.paths import expand_path
 from gossip.common.util.standard_ssl import describe_replaced_ssl
-from gossip.core.redaction import format_setting
+from gossip.core.redaction import format_setting, redact_command
 from gossip.core.settings import Settings, resolve_checks
 from gossip.core.text import describe_error, printable
 from gossip.server.log.catalogue import check_event_names
@@ -303,7 +302,7 @@ def _unreadable_problem(text: str) -> str:
 def _check_program(setting: str, value: str, program: Sequence[str]) -> Iterator[str]:
     """Yield the line for a problem with `program`, if there is one. The line may end up in the log."""
     if program:
-        yield from _check(setting, redact_passwords(value, program), _program_problem, program[0])
+        yield from _check(setting, redact_command(value), _program_problem, program[0])
 
 
 def _program_problem(program: str) -> str:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final, Literal
+from collections.abc import Iterator, Sequence
+from typing import Final, Literal
 from urllib.parse import unquote
 
 from msgspec import Struct
@@ -14,7 +14,6 @@ from msgspec import Struct
 from gossip.common.config.hostnames import to_ascii_hostname
 from gossip.common.config.urls import parse_command_line, parse_url
 from gossip.common.util.formatting import abbreviate, format_value
-from gossip.common.util.password_redaction import redact_passwords
 from gossip.core.settings import Settings, resolve_checks
 from gossip.core.views.selection import is_tag_in_scope
 from gossip.core.wire.address import Address, parse_port
@@ -107,14 +106,6 @@ def parse_fallback_check(text: str, instance: Address = _ANY_INSTANCE) -> CheckS
             raise ValueError("expected a port from 1 to 65535 after {host}")
         instance = Address(instance.host, number)
     return parse_check(f"{before}{instance}{after}", _FALLBACK_EXPECTED)
-
-
-def redact_check(check: str | Mapping[str, Any]) -> str | dict[str, Any]:
-    """Return a valid entry of [checks] without the passwords among its program's arguments."""
-    if not isinstance(check, str):
-        return {**check, "run": redact_check(check["run"])}
-    program = parse_check(check).program if check else ()
-    return redact_passwords(check, program) if program else check
 
 
 def _parse_options(kind: str, fragment: str) -> tuple[dict[str, str], list[str]]:

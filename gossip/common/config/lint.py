@@ -11,7 +11,6 @@ from pathlib import Path
 from gossip.common.config.checks import find_overflow_warning, find_scope_warnings, parse_check
 from gossip.common.config.hooks import split_event_filter
 from gossip.common.config.loader import SETTINGS, ConfigError, get_setting_value, validate_setting
-from gossip.common.config.receivers import parse_receiver
 from gossip.common.config.shell_operators import find_shell_operator_warning
 from gossip.common.config.sinks import find_misplaced_options
 from gossip.common.util.disk import DiskHungError, call_disk
@@ -19,7 +18,7 @@ from gossip.common.util.formatting import abbreviate, format_value
 from gossip.common.util.manifest import omits_edits, omits_security
 from gossip.common.util.program import SHIPPED_DIR
 from gossip.common.util.typos import did_you_mean, find_quote_typo, find_tag_typo
-from gossip.core.redaction import redact_to_hosts
+from gossip.core.redaction import redact_command
 from gossip.core.settings import Settings, resolve_checks
 from gossip.core.text import printable
 
@@ -49,10 +48,6 @@ def find_setting_warnings(settings: Settings, *, is_typed: bool = True) -> Itera
         from gossip.common.config.log_endpoints import find_unsuitable_endpoints
 
         yield from find_unsuitable_endpoints(settings.log)
-    for number, receiver in enumerate(map(parse_receiver, settings.notify.urls), 1):
-        yield from (f"notify.urls, item {number}: {warning}" for warning in receiver.warnings)
-    if settings.notify.left_after_s >= settings.blacklist.forget_after_s:
-        yield "notify.left_after_s: no alert is sent unless this is less than blacklist.forget_after_s"
 
 
 def find_omitted_edits(paths: Iterable[str]) -> Iterator[str]:
@@ -87,10 +82,11 @@ def _find_typos(settings: Settings) -> Iterator[str]:
     for name, value in settings.tags.items():
         if typo := find_tag_typo(f"{name}={value}"):
             yield f"tags.{abbreviate(name)} = {format_value(value)}: {typo}"
-    for key, texts in {"node.name": [settings.node.name], "hooks.run": settings.hooks.run}.items():
-        for text in texts:
-            if typo := find_quote_typo(text):
-                yield f"{key} = {format_value(text)}: {typo}"
+    if typo := find_quote_typo(settings.node.name):
+        yield f"node.name = {format_value(settings.node.name)}: {typo}"
+    for text in settings.hooks.run:
+        if typo := find_quote_typo(text):
+            yield f"hooks.run = {format_value(redact_command(text))}: {typo}"
 
 
 def _find_command_warnings(settings: Settings) -> Iterator[str]:
@@ -105,7 +101,7 @@ def _find_command_warnings(settings: Settings) -> Iterator[str]:
             yield f"hooks.run, item {number}: {warning}"
     for number, text in enumerate(settings.notify.urls, 1):
         kind, _, command = text.partition(":")
-        if kind == "exec" and (warning := find_shell_operator_warning(command, "exec:", redact_to_hosts)):
+        if kind == "exec" and (warning := find_shell_operator_warning(command, "exec:")):
             yield f"notify.urls, item {number}: {warning}"
 
 

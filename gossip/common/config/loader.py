@@ -22,7 +22,6 @@ from typing import Any, Final, NamedTuple, get_origin, get_type_hints
 from msgspec.structs import replace
 
 from gossip.common.addressing.listen import Addresses, ListenRule, parse_listen_rule, parse_server_rule
-from gossip.common.config.checks import redact_check
 from gossip.common.config.errors import PROBLEMS_MAX, list_messages
 from gossip.common.config.errors import ConfigError as ConfigError
 from gossip.common.config.files import (
@@ -34,6 +33,7 @@ from gossip.common.config.files import (
 )
 from gossip.common.config.hooks import split_hooks
 from gossip.common.config.lists import split_at_commas
+from gossip.common.config.secret_file import SECRET_PREFIX
 from gossip.common.config.setting_types import (
     CHECK_KEYS,
     CHECKS_PREFIX,
@@ -58,12 +58,14 @@ from gossip.common.util.text_file import SETTINGS_MAX, UnreadableError
 from gossip.common.util.toml_file import has_overlong_name, read_toml
 from gossip.common.util.typos import did_you_mean, find_similar
 from gossip.core.adversary.controller import find_unmet_requirement
+from gossip.core.redaction import redact_command_or_url
 from gossip.core.settings import OPEN_TABLES, AdversarySettings, Settings, as_check_table, is_follow_check
 from gossip.core.text import normalize_text, printable
 from gossip.core.wire.address import DEFAULT_PORT, Address, Networks, try_parse_address
 from gossip.core.wire.record import check_tags_size, merge_tags
 
 DEFAULT_FILE: Final[Path] = SHIPPED_DIR / "gossipd.toml"
+CERTIFICATE_KEYS: Final = ("tls.cert", "tls.key", "tls.ca")
 
 _NO_OPTIONS: Final[Mapping[str, tuple[str, object]]] = MappingProxyType({})
 _SECTIONS: dict[str, Any] = get_type_hints(Settings)
@@ -77,6 +79,9 @@ _OPEN_TABLE_EXAMPLES = {"tags": "tags.role", "checks": "checks.web", "services":
 _KEYS_BY_PREFIX: Final = {CHECKS_PREFIX: CHECK_KEYS, SERVICES_PREFIX: SERVICE_KEYS}  # entries that are tables
 _FILE_SETTINGS_MAX: Final = 20_000  # far more than all settings, and all tags that fit a record
 _PRIVATE_PREFIX = "notify."
+# These hold commands or URLs. Of their tables, only the following keys do not.
+_COMMAND_PREFIXES: Final = ("checks", "services", "hooks", "log.sinks")
+_PUBLIC_KEYS: Final = {*CHECK_KEYS, *SERVICE_KEYS} - {"run", "fallback_check"}
 _SECRET = "tls.secret"
 _SECRET_FILE = "GOSSIPD_SECRET_FILE"
 _CREDENTIAL = "cluster.secret"
@@ -221,8 +226,9 @@ def load_config(
     strings. `options` maps keys to `(origin, value)`. If no source sets `tls.secret`, the environment may.
     For a reload, `earlier` is the previous result.
 
-    With a secret, `tls.mode = "off"` becomes "require". `choose_addresses` replaces
-    `ListenRule.find_addresses`, and makes `:5001` the default of `node.listen` for a node with a secret.
+    With a secret, `tls.mode = "off"` becomes "require". With certificates, "require" is the default.
+    `choose_addresses` replaces `ListenRule.find_addresses`, and makes `:5001` the default of `node.listen`
+    for a node with a secret.
     """
     merged = _MergedValues()
     blank_files = _add_files(merged, as_path_list(paths), earlier)
@@ -242,6 +248,9 @@ def load_config(
             merged.derive("tls.mode", "require", f"implied by {_SECRET}")
         if "node.listen" not in merged.values and choose_addresses is not None:
             merged.derive("node.listen", f":{DEFAULT_PORT}", f"implied by {_SECRET}")
+    for key in CERTIFICATE_KEYS:
+        if merged.values.get(key) and "tls.mode" not in {*merged.values, *merged.invalid_keys}:
+            merged.derive("tls.mode", "require", f"implied by {key}")
     rules = _parse_listen_rules(merged.values)
     awaited_keys = _apply_listen_rules(merged, rules, choose_addresses or ListenRule.find_addresses)
     settings = with_values(Settings(), merged.values.items())
@@ -444,7 +453,28 @@ def validate_setting(key: str, value: object) -> Any:
 def format_assignment(key: str, value: object) -> str:
     """Return `key = value` for an error message, or only the key for [notify], whose texts hold secrets."""
     is_private = key.startswith(_PRIVATE_PREFIX) and not isinstance(value, int | float)
-    return abbreviate(key) if is_private else f"{abbreviate(key)} = {format_value(value)}"
+    return abbreviate(key) if is_private else f"{abbreviate(key)} = {format_value(redact_given(key, value))}"
+
+
+def redact_given(key: str, value: object) -> object:
+    """Return an unvalidated value for `key` without the arguments of its commands and the paths of its URLs.
+
+    Errors about a reload reach the log and `status`, and a faulty command still has its password.
+    """
+    if not key.startswith(_COMMAND_PREFIXES) or key.rpartition(".")[2] in _PUBLIC_KEYS | {"accept_from"}:
+        return value
+    if isinstance(value, str):
+        return redact_command_or_url(value)
+    if isinstance(value, list | tuple):
+        if key in SETTINGS:
+            return [redact_given(f"{key}.item", item) for item in value]
+        return ["…"]  # perhaps the words of one command
+    if isinstance(value, Mapping):
+        is_entry = key.count(".") == 1  # anything deeper is invalid
+        return (
+            {name: redact_given(f"{key}.{name}", item) for name, item in value.items()} if is_entry else "…"
+        )
+    return value
 
 
 def find_setting_type(key: str) -> SettingType | None:
@@ -480,9 +510,8 @@ class SettingRow(NamedTuple):
 def list_settings(settings: Settings, name: str = "") -> list[SettingRow]:
     """Return a row for each setting in declaration order, followed by the tags, checks and services.
 
-    A non-empty `name` selects one key or one section. The passwords in the commands of checks are redacted.
+    A non-empty `name` selects one key or one section.
     """
-    settings = replace(settings, checks={key: redact_check(check) for key, check in settings.checks.items()})
     entries = [f"{table}.{entry}" for table in OPEN_TABLES for entry in getattr(settings, table)]
     types = [*SETTINGS.values(), *map(open_table_setting_type, entries)]
     defaults = Settings()
@@ -553,6 +582,10 @@ def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
             }
     if problem := check_tags_size(settings.tags, node.name):
         yield dict.fromkeys([*(TAGS_PREFIX + name for name in settings.tags), "node.name"], problem)
+    yield from _find_misplaced_security(settings)
+    if settings.notify.urls and settings.notify.left_after_s >= settings.blacklist.forget_after_s:
+        problem = "expected notify.left_after_s below blacklist.forget_after_s, or its alert is never sent"
+        yield {"notify.left_after_s": problem, "blacklist.forget_after_s": problem, "notify.urls": ""}
     for name, check in settings.checks.items():
         table = as_check_table(check)
         if "run" not in table:
@@ -580,6 +613,23 @@ def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
         own = (f"adversary.{name}" for name in AdversarySettings.__struct_fields__)
         yield dict.fromkeys([*own, "node.listen", "node.advertise"], f"expected {refused}")
     yield from find_sink_conflicts(settings)
+
+
+def _find_misplaced_security(settings: Settings) -> Iterator[Mapping[str, str]]:
+    """Yield each tag or log field that was meant as `tls.secret` or `gossip.allow`, as `_conflicts` does.
+
+    In TOML, a line appended after [tags] becomes a tag. The node would publish it, and admit anyone.
+    """
+    entries = [(TAGS_PREFIX + name, name, value) for name, value in settings.tags.items()]
+    entries += [("log.fields", name, value) for name, value in settings.log.fields.items()]
+    for key, name, value in entries:
+        is_path = name == "secret" and not settings.tls.secret and ("/" in value or "." in value)
+        if is_path or SECRET_PREFIX in value:
+            yield {key: "this value would be published; name the secret's file in tls.secret, under [tls]"}
+        elif name == "allow" and not settings.gossip.allow:
+            with suppress(ConfigError):  # other values, such as "yes", are ordinary
+                validate_setting("gossip.allow", value)
+                yield {key: "this restricts nothing; list the networks in gossip.allow, under [gossip]"}
 
 
 def find_sink_conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
@@ -683,7 +733,7 @@ def _apply_expansion(given: _RawValue, expansion: Expansion) -> _RawValue:
     if expansion.problems:
         where += f" ({expansion.problems[0]})"
     elif expansion.names and not (expansion.has_secret or given.setting.is_private):
-        where += f" (expanded to {format_value(expansion.value)})"
+        where += f" (expanded to {format_value(redact_given(given.setting.key, expansion.value))})"
     is_emptied = expansion.value == "" and expansion.names and not expansion.problems  # "${SEEDS:-}"
     is_emptied_list = is_emptied and get_origin(given.setting.base) is tuple
     variables = ", ".join(f"${name}" for name in dict.fromkeys(expansion.names))
@@ -734,7 +784,8 @@ def _read_option(key: str, origin: str, given: object) -> _RawValue:
     is_python = origin == FROM_PYTHON_OPTION
     where = f"{origin}: {format_assignment(key, value)}"
     if is_python:
-        text = format_value(value) if isinstance(value, str) else abbreviate(repr(value))
+        shown = redact_given(key, value)
+        text = format_value(shown) if isinstance(shown, str) else abbreviate(repr(shown))
         where = format_python_argument(key, "" if key.startswith(_PRIVATE_PREFIX) else text)
     if key in _SECTIONS:
         raise ConfigError(f"{where}: expected {'a dict' if is_python else f'a section, as [{key}]'}")
@@ -758,7 +809,9 @@ def _parse_assignment(text: str, command: str) -> _RawValue:
     section, dot, name = map(normalize_text, key.partition("."))
     key = f"{section}{dot}{name}"
     raw = raw.strip()
-    where = f"{command} {abbreviate(key if key.startswith(_PRIVATE_PREFIX) else text)}"
+    redacted = redact_given(key, raw)
+    shown = text if redacted == raw else f"{key}={redacted}"
+    where = f"{command} {abbreviate(key if key.startswith(_PRIVATE_PREFIX) else shown)}"
     if not equals or not dot:
         same = f"; {_suggestion(section)}" if equals and find_keys_named(section) else ""
         raise ConfigError(f"{where}: expected section.key=value, such as gossip.interval_s=1.5{same}")

@@ -1,7 +1,7 @@
 """Parse the alert receivers in `notify.urls`: webhooks, ntfy topics and programs.
 
-A URL takes the option `#header=NAME:VALUE`, as an HTTP sink does. Unlike with a sink, anything else after the
-`#` is ignored rather than refused, because such URLs are valid in released versions.
+A URL takes the option `#header=NAME:VALUE`, as an HTTP sink does. A note after the `#`, such as
+`#ops-channel`, is ignored.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from gossip.common.config.sinks import parse_header_option
 from gossip.common.config.urls import parse_command_line, parse_url
-from gossip.core.redaction import redact_to_hosts
+from gossip.core.redaction import redact_command, redact_to_hosts
 
 # The longest text, in UTF-8 bytes, that all receivers accept. Discord rejects more than 2,000 characters and
 # Telegram more than 4,096. ntfy turns more than 4,096 bytes into a file. Slack and Mattermost accept more.
@@ -23,7 +23,6 @@ _RECEIVER_EXPECTED: Final = "expected the URL of a webhook, ntfy+https://HOST/TO
 _SCHEMES: Final = ("http", "https", "ntfy+http", "ntfy+https")
 _HEADER_OPTION: Final = re.compile(r"[#&]header=[^&]*")  # the only part of a URL that may contain spaces
 _LIKE_OPTION: Final = re.compile(r"[=:]")  # unlike a note such as `#ops-channel`
-_UNEXPANDED: Final = re.compile(r"\$\{\w+\}")
 _DISCORD: Final = re.compile(r"(?:(?:canary|ptb)\.)?discord(?:app)?\.com\.?")
 _TEAMS: Final = re.compile(r"(?:.+\.)?(?:logic\.azure|api\.powerplatform|api\.powerautomate)\.com\.?")
 # Government and Chinese tenants of Teams have other domains, but the same path.
@@ -36,8 +35,7 @@ class ReceiverSpec(Struct, frozen=True):
     """A parsed alert receiver.
 
     `kind` selects the delivery: JSON, a Teams card or plain text (ntfy) posted to `url`, or running
-    `program`. `name` is for display and contains no credentials. Nor do `warnings`, which explain each
-    option that is ignored.
+    `program`. `name` is for display and contains no credentials.
     """
 
     kind: _Kind
@@ -45,7 +43,6 @@ class ReceiverSpec(Struct, frozen=True):
     url: str = ""
     program: tuple[str, ...] = ()
     headers: tuple[tuple[str, str], ...] = ()
-    warnings: tuple[str, ...] = ()
 
 
 def parse_receiver(text: str) -> ReceiverSpec:
@@ -61,26 +58,16 @@ def parse_receiver(text: str) -> ReceiverSpec:
     url = parse_url(base + encoded, _SCHEMES, _RECEIVER_EXPECTED)
     kind, endpoint = _find_endpoint(url._replace(fragment=""))
     headers = []
-    warnings = []
     for number, item in enumerate(url.fragment.split("&"), 1):
+        if not _LIKE_OPTION.search(item):
+            continue
         try:
-            headers.append(_parse_header(item, url))
-        except ValueError as error:
-            if _LIKE_OPTION.search(item):
-                warnings.append(f"option {number} after the # is ignored: {error}")
-    return ReceiverSpec(
-        kind, redact_to_hosts(text), endpoint, headers=tuple(headers), warnings=tuple(warnings)
-    )
-
-
-def _parse_header(item: str, url: SplitResult) -> tuple[str, str]:
-    """Return the header in one option of `url`. Raises ValueError if there is none that can be sent."""
-    name, value = parse_header_option(item)
-    if name.lower() == "authorization" and url.username is not None:
-        raise ValueError("expected either a user and password or an Authorization header, not both")
-    if _UNEXPANDED.search(value):  # a receiver that needs no token may still reject a wrong one
-        raise ValueError("expected a value, but its variable was not expanded")
-    return name, value
+            name, value = parse_header_option(item)
+        except ValueError as error:  # without its token, the receiver would reject every alert
+            raise ValueError(f"option {number} after the #: {error}") from None
+        if name.lower() != "authorization" or url.username is None:  # a user and password take precedence
+            headers.append((name, value))
+    return ReceiverSpec(kind, redact_to_hosts(text), endpoint, headers=tuple(headers))
 
 
 def _find_endpoint(url: SplitResult) -> tuple[_Kind, str]:
@@ -104,6 +91,6 @@ def redact_receiver(text: str) -> str:
     In a malformed URL the credentials may be anywhere, so the host is omitted too if there is an `@`.
     """
     if text.startswith("exec:"):
-        return redact_to_hosts(text)
+        return redact_command(text)
     begin, host, rest = re.findall(r"^((?:[\w+]*:/*)?)([^/\\?#\s]*)(.*)", text, re.DOTALL)[0]
     return f"{begin}{host if '@' not in text else ''}{rest and '/…'}"

@@ -33,7 +33,7 @@ from gossip.common.util.paths import replace_home_variable
 from gossip.common.util.program import install_extra_command
 from gossip.common.util.typos import did_you_mean
 from gossip.core.adversary.attacks import STRATEGIES
-from gossip.core.redaction import SecretUrls
+from gossip.core.redaction import CommandOrUrl, SecretUrls, redact_command_or_url
 from gossip.core.settings import CheckSettings, Range, Reload, Restart, parse_module_level
 from gossip.core.text import is_encodable, normalize_text
 from gossip.core.wire.address import (
@@ -64,6 +64,10 @@ _ADDRESS_LIST_MAX: Final = 20_000  # some clouds have 10,000 networks
 COMMON_FIELDS: Final = ("ts", "level", "event", "node", "id", "node_name", "member_name", "repeated")
 # structlog gives the other names a meaning of their own.
 _RESERVED_FIELDS: Final = (*COMMON_FIELDS, "exc_info", "exception", "stack", "logger", "logger_name", "self")
+_REDACT_BY_TYPE: Final[Mapping[type[str], Callable[[str], str]]] = {
+    SecretUrls: redact_receiver,
+    CommandOrUrl: redact_command_or_url,
+}
 _FIELD_NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9_.-]{0,63}")
 
 
@@ -94,6 +98,7 @@ class TextRule(Struct, frozen=True):
     items_max: the maximum length of a list.
     off_is_empty: whether `off` means the empty list. False where an empty list would allow everybody.
     unique_by: for lists without duplicates, a noun for the error and a function giving an item's identity.
+    text_type: the class of a parsed string, which tells `redact_setting` what to hide.
     """
 
     allowed: str = ""
@@ -106,6 +111,7 @@ class TextRule(Struct, frozen=True):
     off_is_empty: bool = True
     unique_by: tuple[str, Callable[[str], object]] | None = None
     normalize_name: Callable[[str], str] = str
+    text_type: type[str] = str
 
 
 class SettingType(Struct, frozen=True):
@@ -168,11 +174,11 @@ class SettingType(Struct, frozen=True):
         if self.key.startswith(SERVICES_PREFIX):
             return _parse_service(self.key.removeprefix(SERVICES_PREFIX), value)
         if self.base is str:
-            return self._parse_text(value)
+            return self.rule.text_type(self._parse_text(value))
         if get_origin(self.base) is Mapping:
             return self._parse_table(value)
         if get_origin(self.base) is tuple:
-            return tuple(map(SecretUrls if self.is_private else str, self._parse_list(value)))
+            return tuple(map(self.rule.text_type, self._parse_list(value)))
         token = normalize_text(value).lower() if isinstance(value, str) else value
         found = self._parse_choice(token) if self.bounds is None else self._parse_number(token, self.bounds)
         if found is None:
@@ -269,7 +275,7 @@ class SettingType(Struct, frozen=True):
             raise ValueError(f"expected a list of at most {self.rule.items_max:,}, not {len(items):,}")
         what, identity = self.rule.unique_by or ("", lambda item: object())
         known: dict[object, str] = {}
-        seen = redact_receiver if self.is_private else str
+        seen = _REDACT_BY_TYPE.get(self.rule.text_type, str)
         errors = ItemErrors()
         for item in items:
             try:
@@ -617,7 +623,9 @@ def _require(is_valid: Callable[[str], object], message: str) -> Callable[[str],
 _SCALAR_TYPES: Final = (VerbatimFloat, bool, int, float)
 _TAG: Final = TextRule(coerced_types=_SCALAR_TYPES)
 _CHECK: Final = TextRule(
-    "an http://, https:// or tcp:// URL, exec:PROGRAM, follow:FILE, or a table with run", parse_check
+    "an http://, https:// or tcp:// URL, exec:PROGRAM, follow:FILE, or a table with run",
+    parse_check,
+    text_type=CommandOrUrl,
 )
 _PATH: Final = TextRule(check=_check_path, normalize=_normalize_path, coerced_types=(bool,))
 _TLS_PATH: Final = TextRule(normalize=_normalize_path, coerced_types=(bool,))
@@ -693,7 +701,10 @@ TEXT_RULES: Final[Mapping[str, TextRule]] = {
         is_required=True,
     ),
     "hooks.run": TextRule(
-        "[EVENT[:NAME][,EVENT]=]PROGRAM [ARGUMENTS]; use a TOML list for several", parse_hook, str
+        "[EVENT[:NAME][,EVENT]=]PROGRAM [ARGUMENTS]; use a TOML list for several",
+        parse_hook,
+        str,
+        text_type=CommandOrUrl,
     ),
     "hooks.accept_from": _NETWORKS,
     "notify.urls": TextRule(
@@ -701,6 +712,7 @@ TEXT_RULES: Final[Mapping[str, TextRule]] = {
         parse_receiver,
         split=split_receivers,
         unique_by=("recipient", str),
+        text_type=SecretUrls,
     ),
     "log.file": TextRule(check=_check_log_file, normalize=_normalize_log_file, coerced_types=(bool,)),
     "log.fields": TextRule('a table of strings, such as { env = "prod" }', check_field_name),
@@ -717,6 +729,7 @@ TEXT_RULES: Final[Mapping[str, TextRule]] = {
         normalize=_normalize_sink,
         split=split_sinks,
         unique_by=("sink", sink_identity),
+        text_type=CommandOrUrl,
     ),
     "log.spool_dir": _PATH,
 }
@@ -728,7 +741,9 @@ _SCOPE: Final = TextRule(
     off_is_empty=False,
 )
 CHECK_KEYS: Final[Mapping[str, SettingType]] = setting_types_of(CheckSettings) | {  # of a [checks.NAME] table
-    "run": SettingType("run", str, rule=TextRule(check=parse_check, is_required=True)),
+    "run": SettingType(
+        "run", str, rule=TextRule(check=parse_check, is_required=True, text_type=CommandOrUrl)
+    ),
     "affects": SettingType("affects", tuple[str, ...], rule=_SCOPE),
 }
 _check_tag_name = _require(
@@ -772,5 +787,7 @@ SERVICE_KEYS: Final[Mapping[str, SettingType]] = {  # of a [services.NAME] table
             off_is_empty=False,
         ),
     ),
-    "fallback_check": SettingType("fallback_check", str, rule=TextRule(check=parse_fallback_check)),
+    "fallback_check": SettingType(
+        "fallback_check", str, rule=TextRule(check=parse_fallback_check, text_type=CommandOrUrl)
+    ),
 }

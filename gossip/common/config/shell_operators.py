@@ -7,11 +7,10 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from gossip.common.util.password_redaction import redact_passwords
-from gossip.core.redaction import redact_secrets
 
 _OPERATOR: Final = r"\|\|?|&&?|;|[<>]{1,2}|\$\(|`|(?<=[\s=:/])\$(?=\{?[A-Za-z_])"
 # Quoted and escaped text is matched only so that it is skipped. So is the `&` in a URL's query, `?a=1&b=2`.
@@ -23,13 +22,11 @@ _OPERATOR_WORD: Final = re.compile(r"\|\|?|&&?|;|[\d&]?[<>]{1,2}(?:&\d|/[\w./-]+
 _SPECIAL_IN_DOUBLE_QUOTES: Final = frozenset('"$`\\!')
 
 
-def find_shell_operator_warning(
-    command: str, prefix: str = "", redact: Callable[[str], str] = redact_secrets
-) -> str:
+def find_shell_operator_warning(command: str, prefix: str = "", *, is_public: bool = False) -> str:
     """Return a warning with the `sh -c` form if `command` has an unquoted shell operator, otherwise "".
 
-    `prefix` is what precedes the command in its setting, such as `exec:`. The command is not repeated if it
-    may contain a password, or if `redact` would change it.
+    `prefix` is what precedes the command in its setting, such as `exec:`. The command is repeated only if it
+    `is_public`, as an argument of this process is, and does not seem to contain a password.
     """
     operator = next(
         (token["operator"] for token in _TOKEN.finditer(command.lstrip()) if token["operator"]), ""
@@ -37,7 +34,7 @@ def find_shell_operator_warning(
     if not operator:
         return ""
     script = _TOKEN.sub(lambda token: r"\&" if token["in_url"] else token[0], command).strip()
-    is_displayable = command.isprintable() and redact(command) == command == redact_passwords(command, ())
+    is_displayable = is_public and command.isprintable() and command == redact_passwords(command, ())
     return (
         f"{operator} is passed to the program as text, because no shell interprets it; "
         f"for a shell, write: {prefix}sh -c {_quote_script(script if is_displayable else 'YOUR COMMAND')}"
@@ -54,7 +51,7 @@ def find_shell_operator_warning_in_words(words: Sequence[str], prefix: str = "")
         word if _OPERATOR_WORD.fullmatch(word) and word not in literal else shlex.quote(word)
         for word in words
     )
-    return find_shell_operator_warning(" ".join(quoted), prefix)
+    return find_shell_operator_warning(" ".join(quoted), prefix, is_public=True)
 
 
 def _quote_script(script: str) -> str:

@@ -90,4 +90,6 @@ def parse_command_line(text: str, expected: str) -> tuple[str, ...]:
         raise ValueError(f"{error} in the program's arguments".lower()) from None
     if not words or not words[0] or "\0" in text:
         raise ValueError(expected)
+    if re.match(r"\w+=", words[0]):  # errors about a missing program would show the value
+        raise ValueError("expected a program first; to set a variable, write env NAME=VALUE PROGRAM")
     return expand_path(words[0]), *map(to_filesystem_text, words[1:])

@@ -1,11 +1,12 @@
 """Expand environment variables in the string values of settings files.
 
-`${NAME}` is the variable's value. For an unset or empty variable, `${NAME:-default}` has a default, and
-`${NAME:?message}` is an error. `$${` is a literal `${`. No other `$` is special, but `$NAME` causes a
-warning. A variable's value is not expanded again.
+`${NAME}` is the variable's value, and an error if the variable is unset. For an unset or empty variable,
+`${NAME:-default}` has a default, and `${NAME:?message}` is an error. `$${` is a literal `${`. No other `$` is
+special, but `$NAME` causes a warning, or an error if it is the whole value. A variable's value is not
+expanded again.
 
-Expansion follows TOML parsing, so a value cannot inject other settings. Commands are left to the programs
-that they start.
+Expansion follows TOML parsing, so a value cannot inject other settings. The variables in a command are left
+to the program that it starts. The escape works there too, so `${NAME}` and `$${NAME}` both reach a shell.
 
 Nor can a value change the structure of a URL. The URL is parsed first, with a placeholder for each variable.
 A value in the credentials or in an option is then percent-encoded, so that the URL's consumer decodes it to
@@ -42,8 +43,11 @@ _SECRET_NAME: Final = re.compile(
 _SECRET_MIN_CHARS: Final = 6  # hiding every occurrence of a shorter text would garble messages
 _MESSAGE_MAX_CHARS: Final = 200
 _URL_SETTINGS: Final = ("log.sinks", "notify.urls", "checks.")
-# An empty list would open the cluster, so an empty variable must not produce one by accident.
+# An empty list would open the cluster, so an empty string must not produce one by accident.
 ACCESS_LISTS: Final = ("gossip.allow", "tls.secret")
+# With an empty value in these, the node would admit strangers, or lose data, alerts or a health check.
+_NEVER_EMPTY_BY_ACCIDENT: Final = ("gossip.allow", "tls.", "node.cluster", "node.data_dir", *_URL_SETTINGS)
+_ESCAPE_HINT: Final = "for a literal ${, write $${"
 _COMMAND_SETTINGS: Final = ("notify.urls", "checks.")
 _COMMAND: Final = re.compile(r"(?:^\W*|[,;\s])exec:", re.IGNORECASE)  # a command runs to the string's end
 _PLACEHOLDER: Final = "x"
@@ -70,7 +74,7 @@ def has_reference(text: str) -> bool:
 def find_unexpanded_in_option(key: str, value: object) -> Iterator[str]:
     """Yield a warning for each apparent variable in the value of a command-line option."""
     items = value.values() if isinstance(value, Mapping) else value if isinstance(value, list) else [value]
-    for item in items if key != "hooks.run" else ():
+    for item in items:
         text = item[: _find_command(key, item)].replace("${", "$") if isinstance(item, str) else ""
         for name in _find_unbraced(key, text.replace("$HOME}", "$HOME")):
             yield f"${name} is left as it is, because variables are expanded only in settings files"
@@ -98,7 +102,9 @@ def _is_url(key: str) -> bool:
 
 
 def _find_command(key: str, text: str) -> int:
-    """Return where an `exec:` command begins in a value of the setting `key`, or else the value's length."""
+    """Return where a command begins in a value of the setting `key`, or else the value's length."""
+    if key == "hooks.run":
+        return 0
     command = _COMMAND.search(text) if key.startswith(_COMMAND_SETTINGS) else None
     return command.start() if command else len(text)
 
@@ -131,8 +137,8 @@ class Expansion:
         self.secrets: list[str] = []
         self.room = room
         if has_reference(key):
-            self.problems.append("variables are expanded only in values, not in names")
-        self.value = value if key == "hooks.run" else self._expand(value)
+            self._fail("variables are expanded only in values, not in names")
+        self.value = self._expand(value)
 
     @property
     def has_secret(self) -> bool:
@@ -149,8 +155,6 @@ class Expansion:
         if not isinstance(value, list):
             return self._expand_item(value, is_url=is_url)
         items = [self._expand_item(item, is_url=is_url) for item in value]
-        if self.problems and self._key in ACCESS_LISTS:
-            return items
         return [item for item, original in zip(items, value, strict=True) if item != "" or original == ""]
 
     def _expand_entry(self, item: object, *, is_url: bool) -> object:
@@ -166,12 +170,15 @@ class Expansion:
             return item
         end = _find_command(self._key, item)
         for name in _find_unbraced(self._key, item[:end]):
-            self.problems.append(f"${name} is left as it is; for a variable, write ${{{name}}}")
+            if item == f"${name}" and name.isupper():
+                self._fail(f"a variable needs braces: write ${{{name}}}")
+            else:
+                self.problems.append(f"${name} is left as it is; for a variable, write ${{{name}}}")
         pieces = list(self._resolve_references(item[:end]))
         if self.error:
             return item
         texts = self._render_url(pieces) if is_url else self._render_text(pieces)
-        return "".join(texts) + item[end:]
+        return "".join(texts) + item[end:].replace("$${", "${")
 
     def _render_text(self, pieces: Sequence[str | Variable]) -> Iterator[str]:
         """Yield the text of each piece, and record the secrets among them."""
@@ -215,9 +222,7 @@ class Expansion:
         name = found["name"]
         if name is None:
             if found[0] == "${" and not _GROUP_REFERENCE.match(found.string, found.start()):
-                self.problems.append(
-                    "expected ${NAME} or ${NAME:-default} or ${NAME:?message}; for a literal ${, write $${"
-                )
+                self._fail(f"expected ${{NAME}} or ${{NAME:-default}} or ${{NAME:?message}}; {_ESCAPE_HINT}")
             yield "${"
             return
         self.names.append(name)
@@ -235,13 +240,14 @@ class Expansion:
             message = printable(found["message"].strip(), _MESSAGE_MAX_CHARS) or "it is required"
             self._fail(f"the variable {name} is {'not set' if value is None else 'empty'}: {message}")
         elif value is None:
-            self.problems.append(f"the variable {name} is not set, so {found[0]} is left as it is")
-            yield found[0]
+            default = f"for a default, write ${{{name}:-VALUE}}"
+            self._fail(f"the variable {name} is not set; {default}, and {_ESCAPE_HINT}")
         else:
-            self.problems.append(f"the variable {name} is empty; if that is intended, write ${{{name}:-}}")
+            report = self._fail if self._key.startswith(_NEVER_EMPTY_BY_ACCIDENT) else self.problems.append
+            report(f"the variable {name} is empty; if that is intended, write ${{{name}:-}}")
 
     def _fail(self, error: str) -> None:
-        self.error = error
+        self.error = self.error or error
         self.problems.append(error)
 
 

@@ -196,7 +196,7 @@ def _parse_command(parser: CommandLineParser, option: str, text: str) -> list[st
         parser.error(f"argument {option}: {error}")
     if words and shutil.which(words[0]) is None:
         parser.error(f"argument {option}: program not found: {words[0]}")
-    if warning := find_shell_operator_warning(text):
+    if warning := find_shell_operator_warning(text, is_public=True):
         parser.warn(f"{option}: {warning}")
     return words
 

@@ -20,7 +20,7 @@ from gossip.common.util.paths import expand_path
 from gossip.common.util.text_file import UnreadableError
 from gossip.common.util.toml_file import read_toml
 from gossip.core.events import Event
-from gossip.core.redaction import redact_setting
+from gossip.core.redaction import CommandOrUrl, redact_secrets, redact_setting
 from gossip.core.settings import Settings
 from gossip.server.api import Problem
 from gossip.server.log.daemon_events import KeyExposed
@@ -108,16 +108,23 @@ def _settings_files_with_secrets(paths: ConfigPaths) -> Iterator[tuple[str, str]
 
 
 def _holds_secret(key: str, value: object) -> bool:
-    """Return whether a file's value for `key` would be redacted. Items that use variables do not count."""
+    """Return whether the value for `key` evidently has a credential. Items with variables do not count."""
     if isinstance(value, dict) and key.startswith(CHECKS_PREFIX):
         value = value.get("run")
     if isinstance(value, dict) and key.startswith(SERVICES_PREFIX):
         url = str(value.get("fallback_check", ""))
-        return not has_reference(url) and redact_setting(url) != url
+        return not has_reference(url) and redact_secrets(url) != url
     for item in value if isinstance(value, list) else [value]:
         with suppress(ConfigError):
             if isinstance(item, str) and not has_reference(item):
                 parsed = validate_setting(key, item)
-                if redact_setting(parsed) != parsed:
+                if any(map(_is_credential, parsed if isinstance(parsed, tuple) else [parsed])):
                     return True
     return False
+
+
+def _is_credential(value: object) -> bool:
+    # Arguments and paths are hidden whatever they hold, but most hold no credential.
+    if isinstance(value, CommandOrUrl) or str(value).startswith("exec:"):
+        return redact_secrets(str(value)) != value
+    return redact_setting(value) != value

@@ -236,7 +236,7 @@ def test_a_refusal_in_any_position_switches_nobody_and_settles_all(refuser: int,
     parts[refuser].prepare.side_effect = ConfigError("refused")
     for part in parts:
         config.join_reload(part)
-    file.write_text('tags.role = "${NOT_SET_ANYWHERE}"')
+    file.write_text('tags.role = "a-$NOT_SET_ANYWHERE"')
     assert config.reload().problem == "refused"
     assert [(part.switch.call_count, part.settle.call_count) for part in parts] == [(0, 1)] * 3
     assert config.current == Settings() and not config.warnings
@@ -264,7 +264,7 @@ def test_an_edit_is_not_blamed_for_an_old_warning(tmp_path, monkeypatch) -> None
     config = node_with(ConfigSource(".", [], {})).config
     file.write_text('tags.role = "api"')
     assert config.warnings and not config.check_files().warnings
-    file.write_text('tags.role = "${NOT_SET_ANYWHERE}"')
+    file.write_text('tags.role = "a-$NOT_SET_ANYWHERE"')
     assert "NOT_SET_ANYWHERE" in "".join(config.check_files().warnings)
 
 

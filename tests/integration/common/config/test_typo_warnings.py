@@ -7,7 +7,7 @@ import pytest
 from gossip import Cluster
 from gossip.cli import main
 from gossip.common.config.lint import find_setting_warnings
-from gossip.common.config.loader import load_settings
+from gossip.common.config.loader import ConfigError, load_settings
 from gossip.common.config.secret_file import format_secrets, generate_secret
 from gossip.common.util.typos import find_tag_typo
 from gossip.core.wire.address import Address
@@ -42,16 +42,7 @@ def test_typos_in_tags(tag: str, slip: str) -> None:
     ("sets", "found"),
     [
         (["tags.cluster=prod"], ['cluster = "prod" is in the [tags] section; did you mean node.cluster?']),
-        (
-            ["tags.allow=10.0.0.0/8"],
-            ['allow = "10.0.0.0/8" is in the [tags] section; did you mean gossip.allow?'],
-        ),
         (["tags.allow=yes"], []),
-        (["tags.secret=cluster.secret"], ["secret is in the [tags] section; did you mean tls.secret?"]),
-        (
-            [f"log.fields.secret=gossipd-secret-1-{'a' * 64}"],
-            ["secret is in the [log.fields] section; did you mean tls.secret?"],
-        ),
         (
             ["log.fields.rotate_keep=90"],
             ['rotate_keep = "90" is in the [log.fields] section; did you mean log.rotate_keep?'],
@@ -72,12 +63,26 @@ def test_typos_in_tags(tag: str, slip: str) -> None:
         (["node.name=‘web’"], ['node.name = "‘web’": ‘ is taken literally; quote with " or \'']),
         (
             ["hooks.run=sh -c “df”"],
-            ['hooks.run = "sh -c “df”": “ is taken literally; quote with " or \''],
+            ['hooks.run = "sh …": “ is taken literally; quote with " or \''],
         ),
     ],
 )
 def test_warnings_about_settings(sets: list[str], found: list[str]) -> None:
     assert list(find_setting_warnings(load_settings("/dev/null", sets))) == found
+
+
+@pytest.mark.parametrize(
+    ("assignment", "meant"),
+    [
+        ("tags.allow=10.0.0.0/8", "gossip.allow"),
+        ("tags.secret=cluster.secret", "tls.secret"),
+        (f"log.fields.key=gossipd-secret-1-{'a' * 64}", "tls.secret"),
+    ],
+)
+def test_a_security_setting_in_the_wrong_section_is_refused(assignment: str, meant: str) -> None:
+    with pytest.raises(ConfigError, match=meant) as raised:
+        load_settings("/dev/null", [assignment])
+    assert "aaaa" not in str(raised.value)
 
 
 @pytest.mark.parametrize(

@@ -84,9 +84,9 @@ def test_a_rejected_record_is_listed_until_a_valid_one_arrives():
 
 def test_a_warning_ends_when_the_setting_is_corrected():
     node = Node()
-    node.config.change("notify.left_after_s=604800")
+    node.config.change("tags.role=web,")
     assert list_kinds(node) == ["setting"]
-    node.config.change("notify.left_after_s=60")
+    node.config.change("tags.role=web")
     assert not list_kinds(node)
 
 

@@ -202,8 +202,8 @@ CASES = [
     ("restart_needed", reload_with_listener, "warning", "note", "http.listen needs a restart", "undo"),
     (
         "setting",
-        lambda node: node.config.change("notify.left_after_s=604800"),
-        *("warning", "note", "no alert is sent", "correct the setting"),
+        lambda node: node.config.change("tags.role=web,"),
+        *("warning", "note", "is part of the value", "correct the setting"),
     ),
     (
         "hook",

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from gossip.common.config.lint import find_setting_warnings
-from gossip.common.config.loader import load_settings
+from gossip.common.config.loader import ConfigError, load_settings
 from gossip.common.config.shell_operators import (
     find_shell_operator_warning,
     find_shell_operator_warning_in_words,
@@ -36,7 +36,7 @@ def warnings_for(*assignments):
     ],
 )
 def test_the_suggested_form_does_what_was_meant(command, operator, output):
-    warning = find_shell_operator_warning(command)
+    warning = find_shell_operator_warning(command, is_public=True)
     assert warning.startswith(f"{operator} is passed")
     suggested = warning.partition("write: ")[2]
     assert find_shell_operator_warning(suggested) == ""
@@ -60,10 +60,10 @@ def test_quoted_operators_cause_no_warning(command):
 @pytest.mark.parametrize(
     ("assignment", "where", "form"),
     [
-        ("checks.db=exec:a | b", "checks.db", "exec:sh -c 'a | b'"),
-        ("checks.db.run=EXEC:a | b", "checks.db", "exec:sh -c 'a | b'"),
-        ("hooks.run=true,user,query:x=a | b", "hooks.run, item 2", "user,query:x=sh -c 'a | b'"),
-        ("notify.urls=exec:cat >> /x", "notify.urls, item 1", "exec:sh -c 'cat >> /x'"),
+        ("checks.db=exec:a | b", "checks.db", "exec:sh -c 'YOUR COMMAND'"),
+        ("checks.db.run=EXEC:a | b", "checks.db", "exec:sh -c 'YOUR COMMAND'"),
+        ("hooks.run=true,user,query:x=a | b", "hooks.run, item 2", "user,query:x=sh -c 'YOUR COMMAND'"),
+        ("notify.urls=exec:cat >> /x", "notify.urls, item 1", "exec:sh -c 'YOUR COMMAND'"),
     ],
 )
 def test_every_setting_that_names_a_program_is_checked(assignment, where, form):
@@ -97,7 +97,8 @@ def test_in_a_split_command_only_whole_words_are_operators():
     assert find_shell_operator_warning_in_words(["find", "-exec", "true", "{}", ";"]) == ""
 
 
-def test_a_deadline_beyond_the_life_of_a_tombstone_is_pointed_out():
-    assert warnings_for("notify.left_after_s=600") == []
-    (warning,) = warnings_for("notify.left_after_s=600", "blacklist.forget_after_s=300")
-    assert warning.startswith("notify.left_after_s: no alert")
+def test_a_deadline_beyond_the_life_of_a_tombstone_is_refused_if_there_are_receivers():
+    sets = ("notify.left_after_s=600", "blacklist.forget_after_s=300")
+    assert warnings_for(*sets) == []
+    with pytest.raises(ConfigError, match="its alert is never sent"):
+        warnings_for(*sets, "notify.urls=exec:true")

@@ -198,8 +198,8 @@ def test_display_names_are_redacted_and_distinct(tmp_path: Path) -> None:
     sinks = [parse_sink(f"https://h/in?key=SECRET-{number}") for number in range(2)]
     first = sink_display_name(sinks[0], [])
     assert [first, sink_display_name(sinks[1], [first])] == [
-        "https://h:443/in?key=…",
-        "https://h:443/in?key=… (2)",
+        "https://h:443/…",
+        "https://h:443/… (2)",
     ]
     before = tmp_path / f"https-h-443-in-key-SECRET-1-{sinks[1].digest}.offset"  # as older versions called it
     before.touch()

@@ -96,10 +96,8 @@ def test_a_relative_path_means_the_same_in_a_file_and_on_the_command_line() -> N
         ("$zone$1", "$zone$1", "write ${zone}"),
         ("a$UNSET", "a$UNSET", "write ${UNSET}"),
         ("$HOME/a", "$HOME/a", "write ${HOME}"),
-        ("${UNSET}", "${UNSET}", "UNSET is not set"),
         ("a${EMPTY}", "a", "EMPTY is empty"),
         ("${ZONE:?x}${literal:ZONE}${literal:UNSET:-c}", "bbc", ""),
-        ("${ZONE:+x}", "${ZONE:+x}", "expected ${NAME} or"),
     ],
 )
 def test_variables_are_expanded(written: str, value: str, warning: str) -> None:
@@ -111,7 +109,7 @@ def test_variables_are_expanded(written: str, value: str, warning: str) -> None:
 @pytest.mark.parametrize(
     ("text", "warning"),
     [
-        ('node.data_dir = "$STATE_DIRECTORY"', "write ${STATE_DIRECTORY}"),
+        ('node.data_dir = "$STATE_DIRECTORY/a"', "write ${STATE_DIRECTORY}"),
         ('checks.a = "http://u:$SESAME@h/"', "$NAME is left as it is"),  # it may be the password itself
         ('node.data_dir = "$HOME/data"\nlog.sinks = ["file:$HOME/log"]', ""),
         ("checks.a = \"exec:sh -c 'test $ZONE'\"", ""),
@@ -162,8 +160,8 @@ def test_commands_and_arguments_are_not_expanded() -> None:
     command = "echo ${ZONE} $${ZONE}"
     text = f'hooks.run = ["{command}"]\nchecks.a = "exec:{command}"\nnotify.urls = ["exec:{command}"]'
     settings = load_settings(write("a.toml", text), ["tags.a=${ZONE}"], {"tags.b": ("--tag", "${ZONE}")})
-    assert settings.hooks.run == (command,)
-    assert settings.checks["a"] == settings.notify.urls[0] == f"exec:{command}"
+    assert settings.hooks.run == ("echo ${ZONE} ${ZONE}",)
+    assert settings.checks["a"] == settings.notify.urls[0] == "exec:echo ${ZONE} ${ZONE}"
     assert settings.tags == {"a": "${ZONE}", "b": "${ZONE}"}
 
 
@@ -253,9 +251,32 @@ def test_only_commands_are_left_unexpanded() -> None:
     assert settings.tags == {"a": "exec:b"}
 
 
-def test_a_variable_in_a_name_causes_a_warning() -> None:
-    (warning,) = load_config(write("a.toml", 'tags."${ZONE}" = "1"')).warnings
-    assert "only in values" in warning
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ('tags.a = "${UNSET}"', "write ${UNSET:-VALUE}, and for a literal ${, write $${"),
+        ('node.join = ["${UNSET}:5001"]', "UNSET is not set"),
+        ('tags.a = "${ZONE:+x}"', "expected ${NAME} or"),
+        ('tags.a = "$ZONE"', "write ${ZONE}"),
+        ('tags."${ZONE}" = "1"', "only in values"),
+        *(
+            (f'{key} = "${{EMPTY}}"', "write ${EMPTY:-}")
+            for key in ("tls.cert", "node.cluster", "notify.urls")
+        ),
+    ],
+)
+def test_a_variable_that_would_give_a_wrong_value_is_an_error(text: str, error: str) -> None:
+    with pytest.raises(ConfigError) as raised:
+        load_config(write("a.toml", text))
+    assert error in str(raised.value)
+
+
+@pytest.mark.parametrize("key", ["cert", "key", "ca"])
+def test_certificates_imply_require_unless_a_mode_is_given(key: str) -> None:
+    file = write("a.toml", f'tls.{key} = "a.pem"')
+    assert load_settings(file).tls.mode == "require"
+    for mode in ("off", "prefer"):
+        assert load_settings(file, [f"tls.mode={mode}"]).tls.mode == mode
 
 
 def test_a_subdirectory_is_skipped_whatever_its_name() -> None:

@@ -104,11 +104,7 @@ def test_a_receiver_url_is_displayed_as_its_host_only() -> None:
 def test_a_redacted_command_is_still_a_valid_receiver(url: str) -> None:
     """`doctor` reads a running node's settings in redacted form."""
     (command,) = load_settings(sets=[f"notify.urls=exec:sh -c 'curl -d @- {url}'"]).notify.urls
-    assert parse_receiver(format_setting(command)).program == (
-        "sh",
-        "-c",
-        f"curl -d @- {url.partition('/services')[0]}/…",
-    )
+    assert parse_receiver(format_setting(command)).program == ("sh", "…")
 
 
 def test_a_receiver_fingerprint_is_stable_and_reveals_no_secret() -> None:

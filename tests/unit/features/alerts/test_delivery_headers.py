@@ -63,15 +63,15 @@ def test_headers_are_sent(kind: str, value: str, hook: Webhook, monkeypatch: pyt
 @pytest.mark.parametrize(
     "option", ["headers=A:s3cr", "header=s3cr", "header=Host:s3cr", "header=A:s3cr%0D%0AB:c", "ca=s3cr"]
 )
-def test_an_unusable_option_is_ignored_with_a_warning(option: str, hook: Webhook) -> None:
+def test_an_unusable_option_is_refused(option: str, hook: Webhook) -> None:
     printed = hook.notify(f"{hook.url}#header=Team:ops&{option}")
-    assert "item 1: option 2 after the # is ignored" in printed and "/…: delivered" in printed
-    assert hook.request["HTTP_TEAM"] == "ops" and "s3cr" not in printed
+    assert "option 2 after the #: expected" in printed
+    assert not hook.request and "s3cr" not in printed
 
 
 def test_a_header_with_an_unset_variable_is_not_sent(hook: Webhook) -> None:
     printed = hook.notify(hook.url + "#header=Authorization:Bearer%20${NOT_SET_ANYWHERE}")
-    assert "HTTP_AUTHORIZATION" not in hook.request and "is ignored" in printed
+    assert not hook.request and "is not set" in printed
 
 
 def test_a_plain_fragment_causes_no_warning(hook: Webhook) -> None:
@@ -81,7 +81,7 @@ def test_a_plain_fragment_causes_no_warning(hook: Webhook) -> None:
 
 def test_a_password_in_the_url_takes_precedence(hook: Webhook) -> None:
     printed = hook.notify(hook.url.replace("//", "//me:pass@") + "#header=authorization:other")
-    assert hook.request["HTTP_AUTHORIZATION"] == "Basic bWU6cGFzcw==" and "not both" in printed
+    assert hook.request["HTTP_AUTHORIZATION"] == "Basic bWU6cGFzcw==" and "delivered" in printed
 
 
 def test_a_header_that_the_receiver_echoes_is_hidden(hook: Webhook) -> None:
