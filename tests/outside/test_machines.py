@@ -25,6 +25,7 @@ from tests.support.processes import ROOT
 DEB = ROOT / ".venv-deb"  # what Debian's own Python needs
 FIND = "find / -xdev -name '*gossipd*' -not -path '/root/*' -not -path '/tmp/*' -not -path '/var/tmp/*'"
 UNITS = "/etc/systemd/system"
+OPEN = "--set tls.mode=off"  # a first installation without a secret needs this
 INSTALL = "apt-get install --yes --quiet --allow-downgrades"
 KEY = 'grep -o \'"secret":"[^"]*\' /var/lib/gossipd/*.json'  # identifies the node to its peers
 ATTACH = """
@@ -87,7 +88,8 @@ def packaged(package: Path) -> Iterator[ContainerHost]:
 @pytest.fixture
 def serving(packaged: ContainerHost) -> ContainerHost:
     """A host with a freshly installed service whose node has state 7."""
-    packaged.run(f"gossipd uninstall --purge; gossipd install --listen {packaged.ip}; gossipd call state 7")
+    packaged.run(f"gossipd uninstall --purge; gossipd install {OPEN} --listen {packaged.ip}")
+    packaged.run("gossipd call state 7")
     return packaged
 
 
@@ -169,7 +171,9 @@ def test_purge_over_ssh_removes_everything(site: ContainerSite, machine: Contain
     before = machine.run(FIND)
     machine.run("cat >/usr/local/bin/hook; chmod +x /usr/local/bin/hook", text=LEAVES_A_PROGRAM)
     hook = "hooks.run=member-join=/usr/local/bin/hook"
-    assert "1 of 1 failed" not in site.run_as_operator(f"gossipd install --set {hook} root@{machine.ip}")
+    assert "1 of 1 failed" not in site.run_as_operator(
+        f"gossipd install {OPEN} --set {hook} root@{machine.ip}"
+    )
     site.run_as_operator(
         f"timeout 60 gossipd --no-shell --listen {site.ip}:5001 --join {machine.ip} >/dev/null 2>&1 &"
     )
@@ -198,7 +202,7 @@ def test_host_umask_does_not_affect_program_permissions(site: ContainerSite) -> 
         machine.run(f"sed -i 's/^UMASK.*/UMASK {umask}/' /etc/login.defs")
         machine.run("echo 'session optional pam_umask.so' >>/etc/pam.d/common-session")
         assert site.run_as_operator(f"ssh root@{machine.ip} umask").split()[0] == f"0{umask}"
-    site.run_as_operator(f"gossipd install {' '.join(f'root@{machine.ip}' for machine in both)}")
+    site.run_as_operator(f"gossipd install {OPEN} {' '.join(f'root@{machine.ip}' for machine in both)}")
     for machine in both:
         assert machine.run("runuser -u www-data -- gossipd --version").startswith("gossipd ")
         assert machine.run("find /opt /etc/gossipd /usr/local /var/lib/gossipd -perm -o+w -not -type l") == ""
@@ -227,7 +231,7 @@ def test_a_full_disk_stops_an_upgrade_but_not_the_node(
 def test_a_package_takes_over_from_an_installation_without_one(
     site: ContainerSite, machine: ContainerHost, package: Path
 ) -> None:
-    site.run_as_operator(f"gossipd install --name web-1 root@{machine.ip}")
+    site.run_as_operator(f"gossipd install {OPEN} --name web-1 root@{machine.ip}")
     machine.run("gossipd call state 7")
     machine.run(f"{INSTALL} {machine.upload(package)}")
     assert "ExecStart=/usr/lib/gossipd/" in machine.run("systemctl cat gossipd")
@@ -254,7 +258,7 @@ def test_failed_start_reports_its_own_reason(serving: ContainerHost) -> None:
 
 def test_the_manuals_override_allows_dns_on_port_53(machine: ContainerHost, package: Path) -> None:
     dig = f"{debian('dig', 'bind9-dnsutils')} @{machine.ip}"
-    install = f"gossipd install --name web-1 --listen {machine.ip} --set dns.listen={machine.ip}:53"
+    install = f"gossipd install {OPEN} --name web-1 --listen {machine.ip} --set dns.listen={machine.ip}:53"
     machine.run(f"{INSTALL} {machine.upload(package)}")
     assert "not allowed to listen there" in machine.run(install, status=1)
     edit(machine, sample("systemd").removeprefix("[Service]\n"))
@@ -332,7 +336,7 @@ def test_a_release_upgrades_and_rolls_back_with_packages(
 ) -> None:
     released = source_of(commit, tmp_path)
     older = machine.upload(built(released), "gossipd_older.deb")
-    machine.run(f"{INSTALL} {older}; gossipd install --listen {machine.ip}")
+    machine.run(f"{INSTALL} {older}; gossipd install {OPEN} --listen {machine.ip}")
     machine.run("gossipd call state 7; gossipd call block 10.9.0.77:5001; systemctl restart gossipd")
     key = machine.run(KEY)
     for each, source in ((machine.upload(package), ROOT), (older, released)):
@@ -395,7 +399,7 @@ def test_first_release_upgrades_over_ssh_rolls_back_and_upgrades_with_a_package(
 @pytest.mark.long
 def test_host_is_replaced_by_one_restored_from_its_data(site: ContainerSite, machine: ContainerHost) -> None:
     (newer,) = site.add(1)
-    site.run_as_operator(f"gossipd install --name web-1 root@{machine.ip}")
+    site.run_as_operator(f"gossipd install {OPEN} --name web-1 root@{machine.ip}")
     machine.run("gossipd call state 7; systemctl stop gossipd")
     key = machine.run(KEY).partition(":")[2]
     newer.run("useradd --system somebody")  # so that the UIDs differ
@@ -412,7 +416,7 @@ def test_host_is_replaced_by_one_restored_from_its_data(site: ContainerSite, mac
 def test_unit_runs_the_program_in_place(machine: ContainerHost, package: Path) -> None:
     """As after `make install` in a clone, unless only root could read it there."""
     copy_by_hand(machine, ROOT)
-    install = f"/opt/gossipd/.venv/bin/python /opt/gossipd/gossipd.py install --listen {machine.ip}"
+    install = f"/opt/gossipd/.venv/bin/python /opt/gossipd/gossipd.py install {OPEN} --listen {machine.ip}"
     machine.run(install)
     assert "/opt/gossipd/.venv/bin/python /opt/gossipd/gossipd.py" in machine.run("systemctl cat gossipd")
     machine.run("chmod -R go-rwx /opt/gossipd/gossip")

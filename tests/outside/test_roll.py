@@ -114,7 +114,9 @@ def test_real_sudo_with_a_password_in_several_login_shells(tmp_path: Path) -> No
         bash, tcsh = site
         bash.add_user("ada", "secret")
         tcsh.add_user("ada", "secret", "/usr/bin/tcsh")
-        site.run_as_operator(f"gossipd install --tag role=web root@{bash.ip} root@{tcsh.ip}")
+        site.run_as_operator(
+            f"gossipd install --set tls.mode=off --tag role=web root@{bash.ip} root@{tcsh.ip}"
+        )
 
         def roll(arguments: str, status: int = 0) -> list[str]:
             line = f"exec gossipd roll --at ada@{bash.ip} --settle-s 0 {arguments}"

@@ -11,7 +11,7 @@ def test_cluster_is_secured_and_its_secret_rotated_despite_a_host_failure() -> N
         one, two, guest = site
         hosts = " ".join(f"root@{machine.ip}" for machine in site)
         replace = f"gossipd secret --rotate secret {hosts}"
-        site.run_as_operator(f"gossipd install {hosts}")
+        site.run_as_operator(f"gossipd install --set tls.mode=off {hosts}")
         site.run_as_operator("gossipd secret >secret; cp secret stolen")
         said = one.run(f"gossipd install --secret {one.upload(site.home / 'secret')}", status=1)
         assert "has no secret, so setting one on this node alone would disconnect it from m2, m3" in said

@@ -134,7 +134,7 @@ def test_jump_host_prompt_may_outlast_the_connect_timeout(site: ContainerSite, t
     _, jump, _ = site
     jump.add_user("bob", "five")
     jump.run("cat >/etc/ssh/sshd_config.d/bob.conf && systemctl restart ssh", text=SLOW_TO_TYPE)
-    with typed(site, tmp_path, "gossipd install --dry-run root@far") as terminal:
+    with typed(site, tmp_path, "gossipd install --dry-run --set tls.mode=off root@far") as terminal:
         terminal.wait_line(r"root@far: bob@10\.9\.0\.2's password:")
         wait_until(lambda: not jump.run("ss -Ht state established sport = :22"), "it waits for ever")
         terminal.type("five\r")

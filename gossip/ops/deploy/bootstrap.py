@@ -147,7 +147,8 @@ def gather_facts(connection: str, staging_dir: str) -> dict[str, Any]:
         settings = tomllib.loads(text)
     node = settings.get("node", {})
     tls = settings.get("tls", {})
-    is_unsecured = TRANSITION_COMMENT in text or not (tls.get("secret") or tls.get("mode", "off") != "off")
+    mode = tls.get("mode", "require" if tls.get("cert") else "off")
+    is_unsecured = TRANSITION_COMMENT in text or (mode == "off" and not tls.get("secret"))
     return {
         "suffix": importlib.machinery.EXTENSION_SUFFIXES[0],
         "libc": glibc_version(),

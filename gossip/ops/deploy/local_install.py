@@ -17,6 +17,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from gossip.common.config.errors import ConfigError
 from gossip.common.config.lint import find_setting_warnings
 from gossip.common.util.manifest import describe_omitted_modules, list_installed_files
 from gossip.common.util.program import (
@@ -37,6 +38,7 @@ from gossip.ops.deploy.program_files import dependency_files, program_fingerprin
 from gossip.ops.deploy.secret_passes import credential_for_local_host
 from gossip.ops.deploy.settings_file import (
     TLS_MODE_BY_PHASE,
+    PlannedSettings,
     prepare_settings,
     read_installed_credential,
     read_secret_text,
@@ -50,6 +52,10 @@ NO_SYSTEMD = "no systemd"
 REMOVED = "removed"
 PACKAGE_STAYS = "package stays"
 WARNING_PREFIX: Final = "warning: "  # marks a line for that caller, also in the packages of older releases
+_OPEN_REFUSAL: Final = (  # without backquotes, which would name the temporary copy on a remote host
+    "anyone who can reach this node could join; add --secret cluster.secret (for a new cluster, first run: "
+    "gossipd secret > cluster.secret), or add --set tls.mode=off for an open cluster"
+)
 # What the unit's ProtectHome and PrivateTmp hide.
 _HIDDEN_DIRS: Final = tuple(map(Path, ("/home", "/root", "/run/user", "/tmp", "/var/tmp")))
 _SYSTEM_BIN_DIRS: Final = ("/usr/bin", "/usr/local/bin")
@@ -77,6 +83,9 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     credential = _choose_credential(args, target)
     plan = prepare_settings(args, target, credential)
     check_installation(plan, credential, args.secret, target)
+    # The settings file is no sign of an installation, because operators write it beforehand.
+    if plan.is_open_by_default and not target.exists(layout.DATA_DIR):
+        raise ConfigError(_OPEN_REFUSAL)
     settings = plan.settings
     target.unlisted_keys = plan.unlisted_keys
     location = choose_location(target)
@@ -122,7 +131,7 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     target.has_old_package = former_copies.has_old_package(target)
     if target.has_old_package and REPORT_VARIABLE not in os.environ:  # over ssh, the caller prints it
         _print_line(former_copies.OLD_PACKAGE_WARNING)
-    _warn_about_settings(settings, is_being_secured=bool(args.close))
+    _warn_about_settings(plan, is_being_secured=bool(args.close))
     if not has_systemd:
         return _print_manual_start(location, args) if target.is_live_system else ""
     action = layout.choose_unit_action(changed, _is_unit_running())
@@ -151,11 +160,13 @@ def _run_service(action: str, settings: Settings, target: InstallTarget, watched
     return MEMBER if peer_count else ALONE
 
 
-def _warn_about_settings(settings: Settings, *, is_being_secured: bool) -> None:
+def _warn_about_settings(plan: PlannedSettings, *, is_being_secured: bool) -> None:
+    settings = plan.settings
     for warning in find_setting_warnings(settings):
         _print_line(WARNING_PREFIX + warning)
-    if not (is_being_secured or settings.tls.mode == "require" or settings.gossip.allow):
-        option = "--set tls.mode=require" if settings.tls.secret else "--secret"
+    is_half_secured = settings.tls.mode == "prefer" and not (is_being_secured or settings.gossip.allow)
+    if plan.is_open_by_default or is_half_secured:
+        option = "--set tls.mode=require" if is_half_secured else "--secret"
         _print_line(
             f"{WARNING_PREFIX}anyone who can reach this node can join; secure the cluster with {option}"
         )

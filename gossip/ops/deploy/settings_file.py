@@ -11,7 +11,7 @@ import json
 import os
 import re
 import socket
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
@@ -22,6 +22,7 @@ from gossip.common.addressing.listen import ListenRule
 from gossip.common.addressing.own_address import detect_own_ip
 from gossip.common.config import secret_file
 from gossip.common.config.loader import (
+    CERTIFICATE_KEYS,
     ConfigError,
     advertised_address,
     flatten_tables,
@@ -60,6 +61,7 @@ _DATA_DIR_COMMENT: Final = (
     f'# data_dir = "{layout.DATA_DIR}"  # set by the systemd unit, which overrides this file.\n'
     "# Enable that line if log.sinks names a collector: `install` and `--check-config` do not read the unit."
 )
+_ADMISSION_KEYS: Final = ("tls.secret", *CERTIFICATE_KEYS, "gossip.allow")
 _PREFER: Final = re.compile(r"""^[^#\n]*\bmode["']?\s*=\s*(["'])prefer\1.*""", re.MULTILINE)
 
 
@@ -73,6 +75,7 @@ class PlannedSettings(NamedTuple):
     unknown_keys: set[str]  # their values are not known until the service starts
     seeds: Seeds
     unlisted_keys: list[str]  # the tags, checks and services in the file that no argument names
+    is_open_by_default: bool  # other hosts could join, and no setting says that they may
 
 
 def prepare_settings(
@@ -130,7 +133,8 @@ def prepare_settings(
         # A cluster's first host has no seeds. Naming itself, as the command for all hosts does, is no move.
         former = before.get("node.join") or [str(advertised_address(settings))]
         seeds = _compare_seeds(settings.node.join, former)
-    was_unsecured = not before.get("tls.secret") and before.get("tls.mode", "off") == "off"
+    former_mode = before.get("tls.mode", "require" if before.get("tls.cert") else "off")
+    was_unsecured = former_mode == "off" and not before.get("tls.secret")
     is_other_cluster = seeds is Seeds.UNNAMED and is_foreign_secret(
         read_secret_text(args.secret), read_installed_credential(target) if args.secret else None
     )
@@ -141,9 +145,21 @@ def prepare_settings(
     if args.dry_run and target.is_live_system and not after.get("node.listen"):
         address = advertised_address(settings)
         changes.append(f"the node detects its address at every start (currently {address})")
+    is_open = _is_open_by_default(after, settings, unknown_keys)
     return PlannedSettings(
-        text, settings, changes, changed, unknown_keys, seeds, _find_unlisted(after, given)
+        text, settings, changes, changed, unknown_keys, seeds, _find_unlisted(after, given), is_open
     )
+
+
+def _is_open_by_default(values: Mapping[str, object], settings: Settings, unknown: Collection[str]) -> bool:
+    """Return whether other hosts could join because the file's `values` do not say who may.
+
+    The file decides, not `settings`: those may have a secret from this shell's environment, which the service
+    lacks. An unknown `node.listen` is loopback in `settings`, but only as a placeholder.
+    """
+    if "tls.mode" in values or any(values.get(key) for key in _ADMISSION_KEYS):
+        return False
+    return "node.listen" in unknown or not advertised_address(settings).is_loopback
 
 
 def _find_unlisted(values: Mapping[str, object], given: Mapping[str, object]) -> list[str]:

@@ -2,7 +2,7 @@
 
 with container_hosts(3) as site:
     one, two, three = site
-    site.run_as_operator(f"gossipd install root@{one.ip} ada@{two.ip}")
+    site.run_as_operator(f"gossipd install --set tls.mode=off root@{one.ip} ada@{two.ip}")
     one.run("systemctl reload gossipd")
     site.lan.cut([two])
     three.cut_power()

@@ -41,6 +41,7 @@ def install(tmp_path, monkeypatch, capsys):
 
         root = tmp_path / name
         (root / f"usr/bin/python3.{sys.version_info.minor}").mkdir(parents=True, exist_ok=True)
+        (root / layout.DATA_DIR[1:]).mkdir(parents=True, exist_ok=True)  # so it may stay open
         facts = Mock(programs={"/": "1"}, ip="192.0.2.7", node_address="")
         remote = Mock(run_program=run_program, facts=facts)
         return remote

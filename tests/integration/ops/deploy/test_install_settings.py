@@ -72,8 +72,36 @@ def test_install_warns_about_a_command_that_needs_a_shell(tmp_path, capfd):
     python.parent.mkdir(parents=True)
     python.symlink_to(sys.executable)
     options = ["--dry-run", "--root", str(tmp_path), "--listen", LISTEN, "--set", "checks.a=exec:a|b"]
-    assert main(["install", *options]) == 0
-    assert "write: exec:sh -c 'a|b'" in capfd.readouterr().out
+    assert main(["install", *options, "--set", "tls.mode=off"]) == 0
+    assert "write: exec:sh -c 'YOUR COMMAND'" in capfd.readouterr().out
+
+
+def plan_installation(root, *options):
+    """Return the exit status of a dry run in the directory `root`."""
+    (root / f"usr/bin/python3.{sys.version_info.minor}").mkdir(parents=True, exist_ok=True)
+    return main(["install", "--dry-run", "--root", str(root), "--listen", LISTEN, *options])
+
+
+@pytest.mark.parametrize("has_file", [False, True])
+@pytest.mark.parametrize("listen", [LISTEN, "wg0:5001"])
+def test_a_first_installation_refuses_to_be_open_by_default(tmp_path, capfd, has_file, listen):
+    if has_file:
+        install(tmp_path)
+    assert plan_installation(tmp_path, "--listen", listen) == 2
+    assert "--set tls.mode=off for an open cluster" in capfd.readouterr().err
+
+
+@pytest.mark.parametrize("setting", ["tls.mode=off", "gossip.allow=10.0.0.0/24"])
+def test_a_first_installation_can_be_told_who_may_join(tmp_path, capfd, setting):
+    assert plan_installation(tmp_path, "--set", setting) == 0
+    assert "anyone" not in capfd.readouterr().out
+
+
+def test_an_open_installation_can_be_upgraded(tmp_path, capfd):
+    install(tmp_path)
+    (tmp_path / layout.DATA_DIR[1:]).mkdir(parents=True)
+    assert plan_installation(tmp_path) == 0
+    assert "warning: anyone" in capfd.readouterr().out
 
 
 @pytest.mark.parametrize("dry_run", [[], ["--dry-run"]])
