@@ -508,6 +508,8 @@ def _contact_peer(
     if isinstance(reply, RequestFailure):
         problem = f"{reply.reason}: {reply.detail}" if reply.detail else reply.reason
         return PeerReport(name, problem, reason=reply.reason)
+    if not reply.data:  # as from a node whose `gossip.allow` excludes this host
+        return PeerReport(name, "an empty reply", reason="no_own_entry")
     any_time = EntryRules(limits.max_line_bytes, inf, True)
     table = inspect_table(reply, peer, own, frozenset(), any_time, limits.max_lines, lambda _: True)
     ahead_s = 0.0 if table.entry is None else max(0.0, table.entry.timestamp - time())

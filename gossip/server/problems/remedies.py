@@ -54,6 +54,9 @@ def find_remedy(reason: str) -> str:
         "cluster_mismatch": "set the same node.cluster on both nodes",
         "address_reused": f"if that node belongs to this cluster, run {quote_command('join ADDRESS')}",
         "not_allowed": "add that node's network to gossip.allow on this node",
+        "no_own_entry": (
+            "check that gossip.allow on that node includes this host, and that the port belongs to gossipd"
+        ),
         "table_full": "raise gossip.max_members",
         "too_many_on_ip": "raise gossip.max_members_per_ip",
         "not_in_certificate": "give that node a certificate or a pass for its advertised IP",

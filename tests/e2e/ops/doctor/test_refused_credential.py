@@ -4,6 +4,7 @@ import signal
 
 import pytest
 
+from gossip.cli.main import main
 from tests.compat.released_version import Version090
 from tests.support import launch
 from tests.support.polling import wait_until
@@ -51,3 +52,11 @@ def test_an_earlier_release_does_not_take_the_refusal_for_a_reply(spawn, revoked
     peer.wait_event("tls_refused", reason="tls_revoked")
     node.wait_event("join_failed", reason="reset")
     assert not node.events("pull_finished")
+
+
+def test_a_seed_that_does_not_allow_this_host_is_not_said_to_answer(spawn, capsys) -> None:
+    seed_port, port = free_ports(2)
+    seed = spawn(HeadlessNode, seed_port, "--set", "gossip.allow=127.0.0.1")
+    seed.wait_event("listener_started")
+    assert main(["doctor", "--listen", f"127.0.2.1:{port}", "--join", seed.address]) == 1
+    assert "gossip.allow on that node" in " ".join(capsys.readouterr().out.split())
