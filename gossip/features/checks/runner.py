@@ -63,9 +63,10 @@ def run_check(
                 return None
             response = _send_request(check, began + _BODY_TIME_SHARE * timeout_s, end_lookup)
             if 300 <= response.status < 400:
-                location = printable(
-                    redact_secrets(response.headers.get("Location", "")), _LOCATION_CHARS_MAX
-                )
+                location = redact_secrets(response.headers.get("Location", ""))
+                if path := urlsplit(check.target).path.rstrip("/"):  # it may hold a token
+                    location = location.replace(path, "/…")
+                location = printable(location, _LOCATION_CHARS_MAX)
                 on_redirect(
                     f"HTTP {response.status} to {location}" if location else f"HTTP {response.status}"
                 )
