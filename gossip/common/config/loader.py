@@ -784,8 +784,8 @@ def _read_option(key: str, origin: str, given: object) -> _RawValue:
     is_python = origin == FROM_PYTHON_OPTION
     where = f"{origin}: {format_assignment(key, value)}"
     if is_python:
-        shown = redact_given(key, value)
-        text = format_value(shown) if isinstance(shown, str) else abbreviate(repr(shown))
+        displayed = redact_given(key, value)
+        text = format_value(displayed) if isinstance(displayed, str) else abbreviate(repr(displayed))
         where = format_python_argument(key, "" if key.startswith(_PRIVATE_PREFIX) else text)
     if key in _SECTIONS:
         raise ConfigError(f"{where}: expected {'a dict' if is_python else f'a section, as [{key}]'}")
@@ -810,8 +810,8 @@ def _parse_assignment(text: str, command: str) -> _RawValue:
     key = f"{section}{dot}{name}"
     raw = raw.strip()
     redacted = redact_given(key, raw)
-    shown = text if redacted == raw else f"{key}={redacted}"
-    where = f"{command} {abbreviate(key if key.startswith(_PRIVATE_PREFIX) else shown)}"
+    displayed = text if redacted == raw else f"{key}={redacted}"
+    where = f"{command} {abbreviate(key if key.startswith(_PRIVATE_PREFIX) else displayed)}"
     if not equals or not dot:
         same = f"; {_suggestion(section)}" if equals and find_keys_named(section) else ""
         raise ConfigError(f"{where}: expected section.key=value, such as gossip.interval_s=1.5{same}")

@@ -133,8 +133,7 @@ def prepare_settings(
         # A cluster's first host has no seeds. Naming itself, as the command for all hosts does, is no move.
         former = before.get("node.join") or [str(advertised_address(settings))]
         seeds = _compare_seeds(settings.node.join, former)
-    former_mode = before.get("tls.mode", "require" if before.get("tls.cert") else "off")
-    was_unsecured = former_mode == "off" and not before.get("tls.secret")
+    was_unsecured = not _uses_tls(before)
     is_other_cluster = seeds is Seeds.UNNAMED and is_foreign_secret(
         read_secret_text(args.secret), read_installed_credential(target) if args.secret else None
     )
@@ -149,6 +148,12 @@ def prepare_settings(
     return PlannedSettings(
         text, settings, changes, changed, unknown_keys, seeds, _find_unlisted(after, given), is_open
     )
+
+
+def _uses_tls(values: Mapping[str, object]) -> bool:
+    """Return whether the `values` of a settings file turn TLS on, by a mode or by implication."""
+    mode = values.get("tls.mode", "require" if values.get("tls.cert") else "off")
+    return mode != "off" or bool(values.get("tls.secret"))
 
 
 def _is_open_by_default(values: Mapping[str, object], settings: Settings, unknown: Collection[str]) -> bool:

@@ -139,12 +139,12 @@ def test_files_and_directories_must_be_usable(tmp_path: Path) -> None:
 
 def test_a_hook_needs_its_program() -> None:
     assert "found no program" in problem('hooks.run=["true", "user=/nowhere/x y"]')
-    assert checked('hooks.run=["member-join=sh -c x"]')[1] == "hooks.run = member-join=sh -c x"
+    assert checked('hooks.run=["member-join=sh -c x"]')[1] == "hooks.run = member-join=sh …"
 
 
 def test_a_health_check_needs_its_program() -> None:
     found = problem("checks.disk=exec:/nowhere/x --all")
-    assert found.startswith('checks.disk = "exec:/nowhere/x --all": found no program "/nowhere/x"')
+    assert found.startswith('checks.disk = "exec:/nowhere/x …": found no program "/nowhere/x"')
     assert checked("checks.disk=exec:true", "checks.web=http://127.0.0.1/")[0].startswith("OK: ")
 
 

@@ -23,8 +23,8 @@ def test_reload_reads_a_new_file_warns_and_hides_a_token(
         node = spawn(HeadlessNode, port, "-c", str(directory), "--set", f"control.socket={socket}")
         node.wait_event("control_opened")
         check = f"http://127.0.0.1:{closed}/"
-        (directory / "a.toml").write_text('tags.a = "${NO_SUCH}"\nchecks.web = "' + check + '${CHECK_TOKEN}"')
+        (directory / "a.toml").write_text('tags.a = "a-$NO_SUCH"\nchecks.web = "' + check + '${CHECK_TOKEN}"')
         changes = launch.run([*call, "--json"]).stdout
         assert "checks.web" in changes and "tiny-t0k" not in changes
-        assert "NO_SUCH is not set" in launch.run(call).stdout
+        assert "$NO_SUCH is left as it is" in launch.run(call).stdout
         node.wait_event("config_warning")

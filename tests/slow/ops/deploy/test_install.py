@@ -409,10 +409,11 @@ def test_hosts_get_the_program_and_seeds_although_one_is_down(
     (tmp_path / "python3").symlink_to(os.path.realpath(sys.executable))
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     asked: dict[str, tuple[str, set[str]]] = {}
+    options = ["--set", "tls.mode=off", "--root", str(machine)]
 
     def args(there: HostSpec, facts: HostFacts, seeds: Sequence[str]) -> list[str]:
         asked[there.destination] = (facts.ip, set(seeds))
-        return ["install", "--dry-run", "--listen", f"{facts.ip}:5001", "--root", str(machine)]
+        return ["install", "--dry-run", "--listen", f"{facts.ip}:5001", *options]
 
     machines = [HostSpec(where) for where in ("10.0.0.5", "off", "10.0.0.6")]
     assert RemoteInstaller(machines, args).run() == 1
@@ -422,10 +423,8 @@ def test_hosts_get_the_program_and_seeds_although_one_is_down(
     }
     said, warnings = capfd.readouterr()
     assert "off       ssh: connect to host off port 22: No route to host\n" in said
-    assert re.fullmatch(r"warning: anyone who .* \(on 10.0.0.5, 10.0.0.6\)\n", warnings)
-    assert (
-        main(["install", "--dry-run", "--listen", "10.0.0.5:5001", "--root", str(machine), "10.0.0.5"]) == 0
-    )
+    assert not warnings
+    assert main(["install", "--dry-run", "--listen", "10.0.0.5:5001", *options, "10.0.0.5"]) == 0
     assert re.match(r"10\.0\.0\.5  would create .*\n    would create .*\n", capfd.readouterr().out), (
         "the whole plan"
     )
