@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from gossip.common.config.urls import parse_command_line
 from gossip.common.util.formatting import format_value
-from gossip.core.redaction import redact_secrets
+from gossip.core.redaction import redact_command
 
 MEMBER_EVENTS: Final = ("member-join", "member-leave", "member-failed", "member-update", "member-reap")
 # A hook receives these only if it names them, because handlers written for Serf do not expect them.
@@ -26,7 +26,7 @@ _ONLY_EVENTS: Final = re.compile(rf"\s*{_EVENT}(?:,{_EVENT})*")
 class Hook(Struct, frozen=True):
     """One item of `hooks.run`: a program and the events that trigger it.
 
-    No `events` means all but `HEALTH_EVENTS`. `text` is the item with secrets redacted, for the log.
+    No `events` means all but `HEALTH_EVENTS`. `text` is the item without its arguments, for the log.
     """
 
     text: str
@@ -70,4 +70,4 @@ def parse_hook(text: str) -> Hook:
     if "*" in events:
         health_events = [event for event in events if event in HEALTH_EVENTS]
         events = (*_SERF_EVENTS, *health_events) if health_events else ()
-    return Hook(redact_secrets(text), events, program)
+    return Hook(redact_command(text), events, program)

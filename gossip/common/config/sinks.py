@@ -23,7 +23,7 @@ from msgspec import Struct
 from gossip.common.config.urls import parse_url
 from gossip.common.util.disk import DiskHungError, call_disk
 from gossip.common.util.formatting import abbreviate, format_choices, format_value
-from gossip.core.redaction import redact_secrets
+from gossip.core.redaction import redact_command_or_url, redact_secrets
 from gossip.core.settings import LEVELS, LogSettings
 from gossip.core.sink_schemes import COLLECTOR_SCHEMES, SCHEMES, TLS_OPTIONS, SinkFormat, SinkScheme
 
@@ -294,7 +294,7 @@ def _find_swallowed_option(text: str, sink: Sink) -> re.Match[str] | None:
 
 def sink_display_name(sink: Sink, taken: Collection[str]) -> str:
     """Return a sink's URL with secrets redacted, and with a number appended if that name is `taken`."""
-    redacted = redact_secrets(sink.name)
+    redacted = redact_command_or_url(sink.name)
     numbered = (f"{redacted} ({number})" for number in count(2))
     return next(name for name in chain([redacted], numbered) if name not in taken)
 

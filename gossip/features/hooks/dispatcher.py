@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -12,6 +13,7 @@ import gevent
 from gevent import Greenlet, Timeout
 from gevent.event import AsyncResult
 from msgspec import convert
+from msgspec.structs import replace
 
 from gossip.common.config.hooks import HEALTH_EVENTS, MEMBER_EVENTS, Hook, parse_hook
 from gossip.core import events as ev
@@ -228,4 +230,11 @@ def _select_member_hooks(hooks: Mapping[str, Hook]) -> dict[str, Hook]:
 
 
 def _parse_by_key(texts: Iterable[str]) -> dict[str, Hook]:
-    return {key: parse_hook(text) for key, text in index_by_key(texts).items()}
+    """Parse the hooks. Those that differ only in their arguments, which are not displayed, get a number."""
+    hooks = {}
+    seen = Counter[str]()
+    for key, text in index_by_key(texts).items():
+        hook = parse_hook(text)
+        seen[hook.text] += 1
+        hooks[key] = replace(hook, text=f"{hook.text} ({seen[hook.text]})") if seen[hook.text] > 1 else hook
+    return hooks

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
@@ -222,6 +223,10 @@ class HookRunner:
     ) -> None:
         took_ms = round(1000 * (time.monotonic() - began), 3)
         printed = output.decode("utf-8", "replace").strip()
+        if hook_event.event == "query" and not problem:  # the answer is only for the sender
+            printed = ""
+        if text := hook_event.text.strip():  # the program may repeat its input
+            printed = re.sub(rf"(?<!\w){re.escape(text)}(?!\w)", "…", printed)
         logged = printable(redact_passwords(printed, hook.program), _LOGGED_MAX) if printed else None
         address = hook_event.member.entry.address
         if problem:

@@ -321,7 +321,9 @@ def describe_open_node(settings: Settings, without_secret: Sequence[str] = ()) -
     summary = "Anyone who can reach this node can become a member"
     outputs = " and ".join(key for key in _DISCOVERY_SETTINGS if get_setting_value(settings, key))
     detail = outputs and f"an intruder would be published to other programs through {outputs}"
-    if not settings.tls.secret:
+    if settings.tls.cert and settings.tls.mode == "off":
+        remedy = 'remove tls.mode = "off", which disables the certificates'
+    elif not settings.tls.secret:
         remedy = adapt_references(remedies.SECURE_CLUSTER_REMEDY)
     elif without_secret:
         remedy = f"install the secret on {', '.join(without_secret)}"

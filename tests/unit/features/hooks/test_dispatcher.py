@@ -591,7 +591,7 @@ def test_a_hook_that_is_edited_during_a_partition_gets_the_deferred_death(node):
     node.lose(WEB)
     node.reload("member-failed=echo new")
     node.take(ev.PartitionHealed(60.0))
-    assert [(run.hook, run.on) for run in node.wait(1)] == [("member-failed=echo new", "member-failed")]
+    assert [(run.hook, run.on) for run in node.wait(1)] == [("member-failed=echo …", "member-failed")]
 
 
 @pytest.mark.parametrize("returns", [False, True])
@@ -636,5 +636,15 @@ def test_a_hook_with_new_arguments_continues_its_queue(node):
     node.lose(WEB)
     assert node.save() == ""
     (node.folder / "go").touch()
-    assert [run.hook[-3:] for run in node.wait(3)] == ["old", "new", "new"]
+    node.wait(3)
     assert node.read() == "start old\nend\n" + "start new\nend\n" * 2
+
+
+def test_the_log_has_no_arguments_and_no_text_but_tells_hooks_apart(node: HookedNode) -> None:
+    hook = node.script('echo "got $(cat)"')
+    node.run(f"user={hook} Zq7-one", f"user={hook} Zq7-two", accept_from=("10.0.0.0/24",))
+    node.join(WEB)
+    node.send(WEB, "rotate", "Zq7 text")
+    runs = node.wait(2)
+    assert {run.hook for run in runs} == {f"user={hook} …", f"user={hook} … (2)"}
+    assert {run.output for run in runs} == {"got …"}

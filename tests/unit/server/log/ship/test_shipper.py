@@ -10,7 +10,7 @@ from pathlib import Path
 import gevent
 import pytest
 
-from gossip.core.redaction import redact_secrets
+from gossip.core.redaction import redact_command_or_url
 from gossip.server.log.router import open_log_router
 from gossip.server.log.ship.shipper import Batch
 from gossip.server.log.ship.spool import load_offset
@@ -335,7 +335,9 @@ def test_a_damaged_offset_is_reported_and_everything_is_resent(
         path.write_bytes(b"\xff" * 40)
         second = ship(tmp_path, collector.url)
         wait_until(lambda: second.router.shipper_views()[0].sent == 3, "all sent again")
-    assert second.reports == [("offset_damaged", {"sink": redact_secrets(collector.url), "path": str(path)})]
+    assert second.reports == [
+        ("offset_damaged", {"sink": redact_command_or_url(collector.url), "path": str(path)})
+    ]
     assert collector.numbers() == [0, 1, 2] * 2
 
 
