@@ -55,6 +55,9 @@ def find_remedy(reason: str) -> str:
         "address_reused": f"if that node belongs to this cluster, run {quote_command('join ADDRESS')}",
         "other_cluster": "correct node.join, or restart this node to move it to that cluster",
         "not_allowed": "add that node's network to gossip.allow on this node",
+        "no_own_entry": (
+            "check that gossip.allow on that node includes this host, and that the port belongs to gossipd"
+        ),
         "table_full": "raise gossip.max_members",
         "too_many_on_ip": "raise gossip.max_members_per_ip",
         "not_in_certificate": "give that node a certificate or a pass for its advertised IP",
