@@ -69,9 +69,15 @@ a table.
 {modules}
 ## Repeated events
 
-If an event says what counts as a repeat, it is rate-limited, so that a recurring fault cannot fill the disk.
-The node writes the first five repeats within ten seconds, and then one summary line with the number of
-remaining events in `repeated`. To count events, add up `repeated`, using 1 for a line without it.
+Some events are rate-limited, so that neither a recurring fault nor a hostile member can fill the disk. The
+limits apply separately to each subject, such as a member or a client's IP:
+
+- A repeat is identical to the subject's previous event, apart from durations. The node writes the first five
+  identical events within ten seconds.
+- Events that differ are all written, up to 100 at once and one per second in the long run.
+
+A summary line then has the latest suppressed event, and their number in `repeated`. To count events, add up
+`repeated`, using 1 for a line without it.
 [`log.repeat_window_s`](SETTINGS.md#logrepeat_window_s) and the two settings after it change the limits.
 """
 

@@ -26,7 +26,8 @@ class EventSpec(NamedTuple):
     module: Module
     level: Level
     repeats: tuple[str, ...]
-    repeat_key: Callable[[Event], object] | None  # equal for repeats; None if repeats are never suppressed
+    repeat_key: Callable[[Event], object] | None  # returns the subject; None if events are never suppressed
+    content: Callable[[Event], object]  # equal for identical events; measured durations do not count
     member_field: str  # the attribute that holds a member's address, or ""
 
 
@@ -86,6 +87,7 @@ def _build_spec(event: type[Event]) -> EventSpec:
     log_names = {attribute: name for name, attribute in attributes.items()}
     repeats = tuple(name if name in attributes else log_names[name] for name in event.repeats)
     member_fields = (attributes[name] for name in ("member", "peer", "sender") if name in attributes)
+    compared = [name for name in event.__struct_fields__ if not name.endswith(("_ms", "_s"))]
     return EventSpec(
         event=event,
         name=event.log_name,
@@ -93,6 +95,7 @@ def _build_spec(event: type[Event]) -> EventSpec:
         level=event.level,
         repeats=repeats,
         repeat_key=attrgetter(*(attributes[name] for name in repeats)) if repeats else None,
+        content=attrgetter("log_name", *compared),
         member_field=next(member_fields, ""),
     )
 

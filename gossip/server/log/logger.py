@@ -11,7 +11,7 @@ Insert the processor before the renderer, which comes last, and add the key to t
 
 - A line is printable ASCII whatever a peer sent, so it cannot forge other lines or control a terminal.
 - structlog's global configuration is not used, because the demo runs many nodes in one process.
-- Repeated events are rate-limited: the first few in a time window are written, and one line counts the rest.
+- Repeats and floods are rate-limited, and counted (`repeats.py`).
 - An event that no destination wants costs one dictionary lookup and uses no line number.
 """
 
@@ -20,7 +20,6 @@ from __future__ import annotations
 import os
 import re
 import time
-from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from functools import lru_cache
@@ -39,74 +38,13 @@ from gossip.core.settings import LEVELS, Level, LogSettings, Module, parse_log_l
 from gossip.core.text import replace_surrogates
 from gossip.core.wire.address import Address
 from gossip.server.log.catalogue import CATALOGUE, EventSpec
+from gossip.server.log.repeats import RepeatLimiter
 from gossip.server.log.sink_levels import VERBOSE_MARK
 from gossip.server.log.writer import LineSink
 
 CallLater = Callable[[float, Callable[[], None]], Any]  # returns a timer with a `stop` method
 
 _EVENT_KEY = "_event"  # holds the Event object until `add_fields`; no static field can have this name
-
-
-class _Window(msgspec.Struct):
-    """The rate-limiting window of one repeat key. `last` is the latest suppressed event."""
-
-    spec: EventSpec
-    ends_at: float
-    admitted: int = 0
-    suppressed: int = 0
-    last: Event | None = None
-
-
-class RepeatSampler:
-    """A fixed-window rate limiter for repeated events: admits the first `burst` per key and window.
-
-    Each class of events has at most `max_keys` separate windows; further keys share one. A `window_s` of 0
-    admits everything.
-    """
-
-    def __init__(self, window_s: float, burst: int, max_keys: int) -> None:
-        self._window_s = window_s
-        self._burst = burst
-        self._max_keys = max_keys
-        self._windows: dict[tuple[str, str, object], _Window] = {}  # in the order in which they began
-        self._keys: Counter[str] = Counter()
-
-    def admit(self, spec: EventSpec, event: Event, now: float) -> bool:
-        """Return whether to write an event now; otherwise count it. Call `close_due_windows` first."""
-        if not self._window_s or spec.repeat_key is None:
-            return True
-        level = get_log_level(event)  # or a sink could miss warnings because of repeats below its level
-        key = spec.name, level, spec.repeat_key(event)
-        if key not in self._windows and self._keys[spec.name] >= self._max_keys:
-            key = spec.name, level, None
-        window = self._windows.get(key)
-        if window is None:
-            window = self._windows[key] = _Window(spec, now + self._window_s)
-            self._keys[spec.name] += 1
-        if window.admitted < self._burst:
-            window.admitted += 1
-            return True
-        window.suppressed += 1
-        window.last = event
-        return False
-
-    def close_due_windows(self, now: float) -> list[tuple[EventSpec, Event, int]]:
-        """Close expired windows; return `(spec, last event, count)` for each that suppressed events."""
-        repeats = []
-        while self._windows:
-            key, window = next(iter(self._windows.items()))
-            if window.ends_at > now:
-                break
-            del self._windows[key]
-            self._keys[window.spec.name] -= 1
-            if window.last is not None:
-                repeats.append((window.spec, window.last, window.suppressed))
-        return repeats
-
-    def next_window_end(self) -> float | None:
-        """Return when the oldest window ends, or None if no window has suppressed an event."""
-        has_suppressed = any(window.suppressed for window in self._windows.values())
-        return next(iter(self._windows.values())).ends_at if has_suppressed else None
 
 
 def _call_later(after_s: float, function: Callable[[], None]) -> Any:
@@ -132,7 +70,7 @@ class EventLog:
     """The logs of all nodes in a process. They share levels and one writer; without a writer nothing is
     logged.
 
-    `sampling` is `(window_s, burst, max_keys)` for each node's RepeatSampler. The default suppresses nothing.
+    `sampling` is `(window_s, burst, max_keys)` for each node's RepeatLimiter. The default suppresses nothing.
     Events that are logged only for the sake of a sink's own level are marked for the LogRouter.
     """
 
@@ -205,8 +143,7 @@ class EventLog:
         if self.sampling != sampling:
             self.sampling = sampling
             for node in self._nodes.values():
-                node.flush()
-                node.sampler = RepeatSampler(*sampling)
+                node.set_repeat_limits(sampling)
 
     def close(self) -> None:
         """Write the counts of all suppressed repeats. Call this before closing the writer."""
@@ -255,7 +192,7 @@ class NodeLog:
             ts=None, level=None, event=None, node=node, id=None
         )
         self.set_fields(log.fields)
-        self.sampler = RepeatSampler(*log.sampling)
+        self._limiter = RepeatLimiter(self._write, *log.sampling)
         self._log = log
         self._enabled = log.enabled
         self._id_prefix = f"{node}/{log.boot_id}/"
@@ -271,13 +208,17 @@ class NodeLog:
             return
         if event.lower and not self._log.is_logged(spec.module, get_log_level(event)):
             return
-        if spec.repeat_key is not None:
-            now = self._log.clock()
-            self._write_repeats(now)
-            if not self.sampler.admit(spec, event, now):
-                self._start_timer(now)
-                return
-        self._write(spec, event)
+        if spec.repeat_key is None:
+            self._write(spec, event)
+            return
+        now = self._log.clock()
+        if not self._limiter.offer(spec, event, now):
+            self._start_timer(now)
+
+    def set_repeat_limits(self, sampling: tuple[float, int, int]) -> None:
+        """Write the pending counts of repeats, and start afresh with other limits."""
+        self.flush()
+        self._limiter = RepeatLimiter(self._write, *sampling)
 
     def set_fields(self, fields: Mapping[str, str]) -> None:
         """Replace the static fields of all later lines."""
@@ -293,7 +234,7 @@ class NodeLog:
         if self._timer is not None:
             self._timer.stop()
             self._timer = None
-        self._write_repeats(inf)
+        self._limiter.end_windows(inf)
 
     def _write(self, spec: EventSpec, event: Event, repeated: int | None = None) -> None:
         level = get_log_level(event)
@@ -316,20 +257,15 @@ class NodeLog:
                 event_dict["member_name"] = name
         return event_dict
 
-    def _write_repeats(self, now: float) -> None:
-        """Write one summary line for each window that has ended by `now` with suppressed events."""
-        for repeat in self.sampler.close_due_windows(now):
-            self._write(*repeat)
-
     def _start_timer(self, now: float) -> None:
         """Schedule the next summary of repeats, unless a timer is running or nothing is suppressed."""
-        if self._timer is None and (end := self.sampler.next_window_end()) is not None:
+        if self._timer is None and (end := self._limiter.next_window_end()) is not None:
             self._timer = self._log.call_later(max(0.0, end - now), self._on_timer)
 
     def _on_timer(self) -> None:
         self._timer = None
         now = self._log.clock()
-        self._write_repeats(now)
+        self._limiter.end_windows(now)
         self._start_timer(now)
 
 

@@ -1,47 +1,111 @@
-"""Repeat suppression: which events are admitted or counted, and that a flood stays bounded."""
+"""Repeat suppression: which events are written or counted, and that a flood stays bounded."""
 
 from __future__ import annotations
 
-from collections import Counter
+from math import inf
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.core.events import Event, MemberAdded, PullFailed
+from gossip.core.events import Event, HookFailed, MemberAdded, MemberDescribed, PullFailed, StateChanged
 from gossip.core.wire.address import Address
 from gossip.server.log.catalogue import CATALOGUE
-from gossip.server.log.logger import RepeatSampler
+from gossip.server.log.repeats import RepeatLimiter
 from gossip.server.net.tls.errors import TlsReason
 from gossip.server.net.tls.events import TlsRefused
 
-KINDS = {kind.event: kind for kind in CATALOGUE.values()}
+MEMBER = Address("10.0.0.2", 1)
 
 
-def refused(caller: object, reason: TlsReason = TlsReason.EXPIRED, number: int = 1) -> TlsRefused:
-    return TlsRefused(str(caller), reason, str(number))
+class Log:
+    """A RepeatLimiter, and the `(event, repeated)` of each line that it has written."""
+
+    def __init__(self, burst: int = 5, max_keys: int = 8, window_s: float = 10.0) -> None:
+        self.lines: list[tuple[Event, int | None]] = []
+        self.limiter = RepeatLimiter(lambda _, *line: self.lines.append(line), window_s, burst, max_keys)
+
+    def offer(self, event: Event, now: float = 0.0) -> bool:
+        return self.limiter.offer(CATALOGUE[event.log_name], event, now)
+
+    def count_events(self) -> int:
+        return sum(repeated or 1 for _, repeated in self.lines)
 
 
-def offer(sampler: RepeatSampler, event: Event, now: float) -> bool:
-    return sampler.admit(KINDS[type(event)], event, now)
+def refused(caller: object, reason: TlsReason = TlsReason.EXPIRED) -> TlsRefused:
+    return TlsRefused(str(caller), reason, "")
 
 
-def test_the_first_few_pass_and_the_last_one_stands_for_the_rest() -> None:
-    sampler = RepeatSampler(10.0, 3, 8)
-    assert [offer(sampler, refused("a", number=n), 100.0 + n) for n in range(6)] == [True] * 3 + [False] * 3
-    assert (sampler.next_window_end(), sampler.close_due_windows(109.9)) == (110.0, [])
-    ((kind, event, times),) = sampler.close_due_windows(110.0)
-    assert (kind.name, event, times) == ("tls_refused", refused("a", number=5), 3)
-    assert offer(sampler, refused("a"), 110.0), "a new window"
-    assert sampler.next_window_end() is None, "nothing is held back"
+def tagged(step: int, member: Address = MEMBER) -> MemberDescribed:
+    return MemberDescribed(member, "web", {"step": str(step)}, "first-hand")
+
+
+def hook_failed(output: str, duration_ms: float = 1.0) -> HookFailed:
+    return HookFailed("hook", "user", MEMBER, duration_ms, output, "exit status 1")
+
+
+def test_the_first_few_identical_events_pass_and_the_last_one_stands_for_the_rest() -> None:
+    log = Log(burst=3)
+    assert [log.offer(hook_failed("same", n), 100.0 + n) for n in range(6)] == [True] * 3 + [False] * 3
+    log.limiter.end_windows(109.9)
+    assert (log.limiter.next_window_end(), len(log.lines)) == (110.0, 3)
+    assert log.offer(hook_failed("same"), 110.0), "a new window"
+    assert log.lines[3] == (hook_failed("same", 5), 3)
+    assert log.limiter.next_window_end() is None, "nothing is held back"
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        tagged,
+        lambda step: tagged(step % 2),
+        lambda step: StateChanged(MEMBER, step % 10, (step + 1) % 10, step, "first-hand"),
+        lambda step: hook_failed(f"cannot install {step}"),
+    ],
+)
+def test_a_hundred_different_events_are_all_written(make) -> None:
+    log = Log()
+    events = [make(step) for step in range(100)]
+    assert all(map(log.offer, events))
+    assert log.lines == [(event, None) for event in events]
+
+
+def test_a_change_of_every_member_in_a_large_cluster_is_written() -> None:
+    log = Log()
+    assert all(log.offer(tagged(1, Address("10.0.0.2", port))) for port in range(1, 1000))
+
+
+def test_a_change_each_second_is_written_for_ever() -> None:
+    log = Log()
+    assert all(log.offer(tagged(second), second) for second in range(3600))
+
+
+def test_the_summary_of_repeats_precedes_the_next_change() -> None:
+    log = Log(burst=1)
+    for step in (1, 1, 1, 2):
+        log.offer(tagged(step))
+    assert log.lines == [(tagged(1), None), (tagged(1), 2), (tagged(2), None)]
+
+
+@pytest.mark.parametrize("copies", [1, 6])
+def test_a_hostile_member_gets_a_line_per_second_and_hides_no_other_member(copies: int) -> None:
+    log = Log()
+    for number in range(60_000):  # ten minutes
+        log.offer(tagged(number // copies), number / 100)
+    assert len(log.lines) <= 100 + 600
+    assert log.offer(tagged(0, Address("10.0.0.3", 1)), 599.99)
+    log.limiter.end_windows(inf)
+    assert log.count_events() == 60_001
+    assert [event for event, _ in log.lines if event.member == MEMBER][-1] == tagged(59_999 // copies)
 
 
 def test_repeats_of_a_lower_level_do_not_suppress_a_warning() -> None:
-    sampler = RepeatSampler(10.0, 1, 8)
+    log = Log(burst=1)
     failures = [
-        PullFailed(Address("127.0.0.1", 1), "round", 1.0, 0, "refused", 1, novelty=novelty)
+        PullFailed(MEMBER, "round", 1.0, 0, "refused", 1, novelty=novelty)
         for novelty in ("routine", "routine", "new")
     ]
-    assert [offer(sampler, each, 0.0) for each in failures] == [True, False, True]
+    assert [log.offer(each) for each in failures] == [True, False, True]
 
 
 def test_loss_reports_are_never_suppressed() -> None:
@@ -50,51 +114,51 @@ def test_loss_reports_are_never_suppressed() -> None:
     assert [kind.name for kind in losses if kind.repeats] == []
 
 
-def test_different_clients_and_reasons_are_not_repeats() -> None:
-    sampler = RepeatSampler(10.0, 1, 8)
+def test_different_clients_and_reasons_are_limited_separately() -> None:
+    log = Log(burst=1)
     events = [refused("a"), refused("b"), refused("a", TlsReason.WRONG_CA)]
-    assert [offer(sampler, event, 0.0) for event in events] == [True] * 3
-    assert not any(offer(sampler, event, 1.0) for event in events)
-    assert [(event, times) for _, event, times in sampler.close_due_windows(10.0)] == [
-        (event, 1) for event in events
-    ]
+    assert all(map(log.offer, events))
+    assert not any(map(log.offer, events))
+    log.limiter.end_windows(10.0)
+    assert log.lines[3:] == [(event, 1) for event in events]
 
 
-def test_events_without_a_repeat_key_are_never_suppressed() -> None:
-    sampler = RepeatSampler(10.0, 1, 8)
-    assert all(offer(sampler, MemberAdded(Address("10.0.0.2", 1), 1, 2, "pull"), 0.0) for _ in range(99))
+def test_events_without_a_subject_are_never_suppressed() -> None:
+    log = Log(burst=1)
+    assert all(log.offer(MemberAdded(MEMBER, 1, 2, "pull")) for _ in range(99))
 
 
 def test_a_zero_window_admits_everything() -> None:
-    sampler = RepeatSampler(0.0, 1, 8)
-    assert all(offer(sampler, refused("a"), 0.0) for _ in range(99))
+    log = Log(burst=1, window_s=0.0)
+    assert all(log.offer(refused("a")) for _ in range(99))
 
 
-def test_a_flood_from_many_clients_uses_a_bounded_number_of_lines_and_windows() -> None:
-    sampler = RepeatSampler(10.0, 5, 8)
-    passed = sum(offer(sampler, refused(n % 5000), n / 1000) for n in range(9_999))
-    assert passed == 8 * 2 + 5, "two of each of the first eight callers, and five of all others"
-    assert len(sampler._windows) == 8 + 1
-    assert sum(times for _, _, times in sampler.close_due_windows(20.0)) == 9_999 - passed
-    assert not sampler._windows and not +sampler._keys
+def test_a_flood_from_many_clients_uses_a_bounded_number_of_lines_and_subjects() -> None:
+    log = Log()
+    passed = sum(log.offer(refused(n % 5000), n / 1000) for n in range(9_999))
+    assert passed == 8 * 2 + 100, "two of each of the first eight clients, and one bucket for all others"
+    assert len(log.limiter._subjects) == 8 + 1
+    log.limiter.end_windows(200.0)
+    assert log.count_events() == 9_999
+    assert not log.limiter._subjects and not +log.limiter._subject_counts
 
 
 @given(
-    st.lists(st.tuples(st.floats(0, 5), st.integers(0, 5), st.booleans()), max_size=60),
+    st.lists(st.tuples(st.floats(0, 5), st.integers(0, 5), st.sampled_from("ab")), max_size=60),
     st.integers(1, 4),
     st.integers(1, 4),
 )
 def test_every_event_passes_or_is_counted(
-    steps: list[tuple[float, int, bool]], burst: int, max_keys: int
+    steps: list[tuple[float, int, str]], burst: int, max_keys: int
 ) -> None:
-    sampler, now, told, passed = RepeatSampler(7.0, burst, max_keys), 0.0, 0, Counter[bool]()
-    for step, caller, is_other in steps:
-        now += step
-        told += sum(times for _, _, times in sampler.close_due_windows(now))
-        reason = TlsReason.WRONG_CA if is_other else TlsReason.EXPIRED
-        passed[offer(sampler, refused(caller, reason), now)] += 1
-        assert len(sampler._windows) <= max_keys + 1
-        end = sampler.next_window_end()
+    log = Log(burst, max_keys, window_s=7.0)
+    now = 0.0
+    for offered, (step_s, caller, detail) in enumerate(steps, 1):
+        now += step_s
+        log.offer(TlsRefused(str(caller), TlsReason.EXPIRED, detail), now)
+        assert len(log.limiter._subjects) <= max_keys + 1
+        end = log.limiter.next_window_end()
         assert end is None or now < end <= now + 7.0
-        assert (end is None) == (passed[False] == told)
-    assert passed[False] == told + sum(times for _, _, times in sampler.close_due_windows(now + 7.0))
+        assert (end is None) == (log.count_events() == offered)
+    log.limiter.end_windows(now + 7.0)
+    assert log.count_events() == len(steps)
