@@ -110,7 +110,11 @@ class SnapshotStore:
             other.path.with_suffix(".lock").unlink()
 
     def save(self, snapshot: Snapshot, on_progress: Callable[[], None] = lambda: None) -> None:
-        """Write the snapshot atomically and durably, or raise OSError. This blocks; use a thread."""
+        """Write the snapshot atomically and durably, or raise OSError. This blocks; use a thread.
+
+        A directory that was deleted is created and locked again.
+        """
+        self._lock.renew()
         body = msgspec.json.encode(snapshot)
         header = msgspec.json.encode(_Header(_FORMAT, _VERSION, hashlib.sha256(body).hexdigest()))
         temporary = self.path.with_suffix(".tmp")

@@ -6,6 +6,7 @@ lock keeps two processes from using the same files.
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
 from collections.abc import Iterable, Iterator
@@ -75,6 +76,13 @@ def quarantine_file(path: Path) -> Path:
     return target
 
 
+def is_same_file(opened: os.stat_result, path: str | Path) -> bool:
+    """Return whether `path` still names the file whose status is `opened`."""
+    with suppress(OSError):
+        return os.path.samestat(opened, os.stat(path))
+    return False
+
+
 class FileLock:
     """An exclusive `flock` on a file, held until `release` or the end of the process."""
 
@@ -83,7 +91,11 @@ class FileLock:
 
         Raises BlockingIOError if another process holds the lock, and OSError for other failures.
         """
-        make_private_directory(path.parent)
+        self._path = path
+        try:
+            make_private_directory(path.parent)
+        except FileExistsError:
+            raise NotADirectoryError(errno.ENOTDIR, "it is not a directory") from None
         # Mode 0600: any user who can open the file could lock it and keep the node from starting.
         self._fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
@@ -93,6 +105,17 @@ class FileLock:
         except OSError:
             self.release()
             raise
+
+    def renew(self) -> None:
+        """If the file was deleted or moved, create and lock it again, with its directory. Raises OSError."""
+        if self._fd < 0 or is_same_file(os.fstat(self._fd), self._path):
+            return
+        try:
+            renewed = FileLock(self._path)
+        except BlockingIOError as error:
+            raise BlockingIOError(error.errno, "another process has locked the directory") from None
+        self.release()
+        self._fd = renewed._fd
 
     def release(self) -> None:
         """Release the lock. Further calls do nothing."""

@@ -7,6 +7,7 @@ import hashlib
 import json
 import os
 import random
+import shutil
 import signal
 import subprocess
 import sys
@@ -384,3 +385,24 @@ def test_a_huge_file_is_set_aside_without_being_loaded(
 def test_a_snapshot_of_the_most_members_allowed_loads(store: SnapshotStore) -> None:
     store.save(replace(OLD, members=OLD.members[:1] * 100_000))
     assert len(store.load().members) == 100_000
+
+
+@pytest.mark.parametrize("remove", [shutil.rmtree, lambda path: path.rename(path.with_name("moved"))])
+def test_a_removed_directory_is_created_and_locked_again(tmp_path: Path, remove: Any) -> None:
+    directory = tmp_path / "var" / "data"
+    with closing(SnapshotStore(str(directory), ADDRESS)) as store:
+        remove(directory.parent)
+        store.save(OLD)
+        assert store.load() == OLD
+        assert directory.stat().st_mode & 0o777 == 0o700
+        with pytest.raises(SnapshotStoreError, match="in use"):
+            SnapshotStore(str(directory), ADDRESS)
+
+
+def test_a_directory_that_another_process_has_created_again_is_left_alone(tmp_path: Path) -> None:
+    directory = tmp_path / "data"
+    with closing(SnapshotStore(str(directory), ADDRESS)) as store:
+        shutil.rmtree(directory)
+        with closing(SnapshotStore(str(directory), ADDRESS)), pytest.raises(OSError, match="another process"):
+            store.save(OLD)
+    assert not store.path.exists()
