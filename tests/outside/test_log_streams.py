@@ -131,8 +131,8 @@ class SyslogNg:
         lines_port, counted_port = free_ports(2)
         socket = Path(cleanup.enter_context(tempfile.TemporaryDirectory()), "log")
         self.urls = {
-            "newline": f"syslog+tcp://{HOST}:{lines_port}?framing=newline",
-            "octet-counting": f"syslog+tcp://{HOST}:{counted_port}?confirm_s=1",
+            "newline": f"syslog+tcp://{HOST}:{lines_port}",
+            "octet-counting": f"syslog+tcp://{HOST}:{counted_port}?confirm_s=1&framing=octet-counting",
             "unix": f"syslog+unix://{socket}",
         }
         places = {"lines_port": lines_port, "counted_port": counted_port, "socket": socket, "out": self.out}

@@ -3,9 +3,6 @@
 `_ENDPOINTS` has the well-known URLs that cannot take JSON lines. Several of them answer 2xx and then discard
 the events, so only the URL reveals the mistake. A match is never a reason to refuse the URL, because a relay
 may accept anything at the same path. `suggest_remedy` has the hints for a collector's refusals.
-
-This table and the judge of answers in `gossip/server/log/ship/answer_judge.py` are frozen. Another hosted
-service gets a line in `docs/LOGGING.md`, not a row or a rule.
 """
 
 from __future__ import annotations
@@ -205,8 +202,6 @@ def suggest_remedy(sink: Sink, status: int, text: str, *, is_gzipped: bool, send
             return suggest_path(sink)
         case 413:
             return "lower log.batch_max_bytes, or raise the collector's limit"
-        case 429:
-            return "to send less, raise log.batch_wait_s or use log.leave_out"
         case 400 if "HTTPS" in text and not sink.is_tls:
             return f"the port expects TLS: use {_format_with_tls(sink)}"
         case 400 if "data channel" in text.lower():  # Splunk, which takes any GUID for a channel

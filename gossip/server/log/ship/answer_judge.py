@@ -1,7 +1,7 @@
 """The judge of collectors' answers: what an HTTP response means for a batch. No I/O.
 
-A 2xx status acknowledges a batch, unless the body says otherwise. These rules are frozen, together with the
-table of endpoints in `gossip/common/config/log_endpoints.py`, which supplies the hints.
+Only a complete answer with a standard status of success acknowledges a batch, and only if its body is neither
+a web page nor an error. The hints come from `gossip/common/config/log_endpoints.py`.
 """
 
 from __future__ import annotations
@@ -20,21 +20,16 @@ from gossip.core.sink_schemes import OTLP_PATH, OTLP_PORT
 from gossip.core.text import printable
 from gossip.server.log.ship import otlp
 from gossip.server.log.ship.delivery import DeliveryError, Receipt
-from gossip.server.log.ship.formats import describe_http_api
 from gossip.server.log.ship.rejection_counts import count_rejected, is_echo, reports_storage
 from gossip.server.net.outbound.http_messages import Response, parse_retry_after
-from gossip.server.net.outbound.response_body import (
-    Body,
-    decode_body,
-    describe_page,
-    is_refusing_page,
-    reports_error,
-)
+from gossip.server.net.outbound.response_body import Body, decode_body, describe_page, reports_error
 
 _QUOTE_MAX_CHARS: Final = 200
 _LOCATION_HINT_MAX_CHARS: Final = 1000
 _RETRY_AFTER_MAX_S: Final = 3600.0
-_SIGN_IN_HINT: Final = "check the path and the credentials in log.sinks, or let the proxy pass this path"
+_PAGE_START: Final = re.compile(
+    r"(<\?xml[^<>]*> ?)?(<!--.*?--> ?)?<(!doctype html|html|head|body|meta|title|script)\b", re.IGNORECASE
+)
 _SECRETS: Final = re.compile(r"[^\s=&]{8,}")
 
 
@@ -53,10 +48,10 @@ def judge_answer(request: SentRequest, response: Response, now: float) -> Receip
     The error is a DeliveryError if an event may have caused it. `now` is the Unix time.
     """
     body = decode_body(response)
-    if not 200 <= response.status < 300:
+    if not _is_success(response.status, body):
         return _explain_refusal(request, response, body, now)
     if response.is_body_broken:
-        return DeliveryError("the answer is not HTTP: its body is broken")
+        return DeliveryError("the answer is incomplete: its body is cut off or broken")
     sink = request.sink
     if sink.format == "otlp":
         is_protobuf = sink.option("type") == otlp.PROTOBUF and not response.body.startswith(b"{")
@@ -68,15 +63,29 @@ def judge_answer(request: SentRequest, response: Response, now: float) -> Receip
     return _judge_body(request, response, body)
 
 
+def _is_success(status: int, body: Body) -> bool:
+    """Return whether a status means that the collector has processed the batch.
+
+    An unusual 2xx status needs a body that counts the events. Loki discards a batch with its own status 260.
+    """
+    if 206 <= status < 300:
+        return bool(count_rejected(body)) or reports_storage(body.json)
+    return 200 <= status < 206
+
+
+def _is_web_page(response: Response, body: Body) -> bool:
+    """Return whether the body is HTML. The type alone does not tell: PHP labels even "ok" as HTML."""
+    text = body.line.lstrip("\ufeff ")
+    return _PAGE_START.match(text) is not None or (response.is_html and text.startswith("<"))
+
+
 def _judge_body(request: SentRequest, response: Response, body: Body) -> Receipt | OSError:
     """Return the verdict on the body of a 2xx response, or on its start."""
     sink = request.sink
-    if (api := describe_http_api(sink.format).name) and response.is_html and body.line.startswith("<"):
-        hint = log_endpoints.suggest_path(sink)
-        return OSError(errno.EPROTO, f"the answer is a web page, not {api}; {hint}")
-    if is_refusing_page(body.line):
-        page = _sanitize(request, describe_page(body.line)) or "sign-in page"
-        return OSError(errno.EPROTO, f"the answer is a {page}; {_SIGN_IN_HINT}")
+    if _is_web_page(response, body):
+        page = _sanitize(request, describe_page(body.line)) or "web page"
+        hint = f"{log_endpoints.suggest_path(sink)}, and whether a proxy asks for credentials"
+        return OSError(errno.EPROTO, f"the answer is a {page}; {hint}")
     if rejected := count_rejected(body):
         return Receipt(rejected, _sanitize(request, body.line))
     if sink.format != "otlp" and _is_otlp_receiver(sink, response, body):
@@ -97,7 +106,7 @@ def retry_after_s(response: Response, now: float) -> float:
 
 
 def _explain_refusal(request: SentRequest, response: Response, body: Body, now: float) -> DeliveryError:
-    """Return the error for a response whose status is not 2xx."""
+    """Return the error for a response whose status is no success."""
     text = "" if response.is_html else body.line  # an error page adds nothing to the status
     if otlp.PROTOBUF in response.headers.get("Content-Type", ""):
         text = otlp.parse_status_message(response.body)

@@ -16,15 +16,14 @@ from gossip.server.log.ship.event_header import parse_event_header, parse_timest
 
 _SEVERITIES: Final = {"debug": 7, "info": 6, "warning": 4, "error": 3}  # RFC 5424, table 2
 _GZIP_LEVEL: Final = 1  # level 6 saves a fifth of the size, for three times the CPU
-# These come from a busy collector or from a gateway, never from an event's content.
-_RETRYABLE_STATUSES: Final = frozenset({429, 502, 503, 504})
+# These come from a busy or blocked collector (260 is Loki's) or a gateway, never from an event's content.
+_RETRYABLE_STATUSES: Final = frozenset({260, 429, 502, 503, 504})
 
 
 class HttpApi(NamedTuple):
-    """How a format is posted. Only a standard API has a `name`."""
+    """How a format is posted."""
 
     content_type: str
-    name: str = ""
     retryable_statuses: frozenset[int] = _RETRYABLE_STATUSES
 
 
@@ -36,9 +35,9 @@ def describe_http_api(sink_format: SinkFormat) -> HttpApi:
         case "syslog":
             return HttpApi("text/plain")
         case "loki":
-            return HttpApi("application/json", "Loki's API")
+            return HttpApi("application/json")
         case "otlp":  # it also retries a request that gets no response
-            return HttpApi(otlp.JSON, "OTLP", _RETRYABLE_STATUSES | {0, 408})
+            return HttpApi(otlp.JSON, _RETRYABLE_STATUSES | {0, 408})
         case _:
             assert_never(sink_format)
 
@@ -71,7 +70,8 @@ def _frame_syslog(sink: Sink, hostname: str, lines: Sequence[bytes]) -> Sequence
     messages = _encode_syslog(sink, hostname, lines)
     if sink.scheme.transport in ("udp", "relp"):
         return messages
-    if sink.option("framing") == "newline":  # RFC 6587, 3.4.2; JSON escapes every newline of its own
+    default = "octet-counting" if sink.is_tls else "newline"  # RFC 5425 prescribes the former for TLS
+    if sink.option("framing", default) == "newline":  # RFC 6587, 3.4.2; JSON escapes every newline of its own
         return [b"".join(message + b"\n" for message in messages)]
     # Octet-counting framing (RFC 6587, 3.4.1): each message is prefixed with its length.
     return [b"".join(b"%d %b" % (len(message), message) for message in messages)]

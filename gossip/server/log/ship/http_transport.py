@@ -50,7 +50,7 @@ class HttpTransport:
     def __init__(self, sink: Sink, *, sends_single_events: bool = False) -> None:
         self._sink = sink
         self._sends_single_events = sends_single_events
-        self._client = HttpClient(use_proxy=True, keep_alive=True)
+        self._client = HttpClient(use_proxy=True, keep_alive=True, awaits_body=True)
         self._url = sink.http_url
         self._content_type = sink.option("type", describe_http_api(sink.format).content_type)
         self._is_payload_gzipped = sink.option("gzip", "yes") == "yes"

@@ -22,8 +22,9 @@ def test_a_syslog_message_carries_time_level_name_and_the_json() -> None:
     assert message == b"<156>1 2026-11-23T02:21:59.711244Z myhost g - pull_failed - " + LINE.rstrip()
 
 
-def test_syslog_over_tcp_uses_octet_counting() -> None:
-    (stream,) = encode_batch(parse_sink("syslog+tcp://h:1"), "h", [LINE, DEBUG])
+@pytest.mark.parametrize("url", ["syslog+tls://h:1", "syslog+tcp://h:1?framing=octet-counting"])
+def test_syslog_uses_octet_counting_over_tls_or_on_request(url: str) -> None:
+    (stream,) = encode_batch(parse_sink(url), "h", [LINE, DEBUG])
     first, rest = stream.split(b" ", 1)
     message = b"<28>1 2026-11-23T02:21:59.711244Z h gossipd - pull_failed - " + LINE.rstrip()
     assert int(first) == len(message) and rest.startswith(message)
@@ -100,8 +101,8 @@ def test_rubbish_in_a_damaged_spool_is_encoded_as_it_is(url: str) -> None:
         assert encode_batch(parse_sink(url), "host", [line])
 
 
-@pytest.mark.parametrize("scheme", ["syslog+tcp", "syslog+tls"])
-def test_syslog_with_newline_framing_has_one_message_per_line(scheme: str) -> None:
-    (stream,) = encode_batch(parse_sink(f"{scheme}://h:1?framing=newline"), "h", [LINE, DEBUG])
+@pytest.mark.parametrize("url", ["syslog+tcp://h:1", "syslog+tls://h:1?framing=newline"])
+def test_syslog_with_newline_framing_has_one_message_per_line(url: str) -> None:
+    (stream,) = encode_batch(parse_sink(url), "h", [LINE, DEBUG])
     header = b" 2026-11-23T02:21:59.711244Z h gossipd - pull_failed - "
     assert stream == b"<28>1" + header + LINE + b"<31>1" + header + DEBUG

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from contextlib import closing, suppress
+from socket import SHUT_WR
 
 import pytest
 
@@ -51,6 +52,9 @@ def connect(tmp_path, monkeypatch):
         Reply(200, b"<input type=password>" + LONG_HEAD + b"<button>OK</button>"),
         Reply(200, b"<html>delivery failed" + b"<br>" * 20_000 + b"<title>Portal</title>"),
         Reply(200, b'{"message": "delivery failed", "trace": "%b", "status": "ok"}' % (b"x" * 70_000)),
+        Reply(200, b"<html><title>Dashboards</title><div id=app></div>", HTML),
+        Reply(200, b"<!-- built today -->\n<!doctype html><div id=app></div>"),
+        Reply(200, b"<h1>It works!</h1>", HTML),
         Reply(200, b"Unauthorized"),
         Reply(200, b"error: 0, invalid token"),
     ],
@@ -120,8 +124,6 @@ def test_a_bulk_answer_counts_only_its_failed_items():
 @pytest.mark.parametrize(
     "reply",
     [
-        Reply(200, b"<p>ok</p>", HTML),
-        Reply(200, b"<html><title>Log ingestion</title><form><input name=q></form>", HTML),
         Reply(200, b'{"ingested": 3, "failed": 0, "failures": []}'),
         Reply(200, b'{"text": "Success", "code": 0}'),
         Reply(200, b'{"errors": false, "error": null}'),
@@ -130,8 +132,9 @@ def test_a_bulk_answer_counts_only_its_failed_items():
         Reply(201, b'{"result": "created", "_shards": {"successful": 1, "failed": 1}}'),
         Reply(200, b'{"accepted": 3, "dropped_total": 17}'),
         Reply(200, b"failed=0 stored=3"),
-        Reply(200, LONG_HEAD + b"<p>Stored.</p>", HTML),
-        Reply(200, LONG_HEAD + b"<input type=password><p>Stored.</p>", HTML),
+        Reply(200, b"ok", HTML),
+        Reply(200, b"<result>ok</result>"),
+        Reply(207, b'{"accepted": 3}'),
         Reply(200, b"stored: " + b"an event; " * 10_000 + b"delivery failed"),
         Reply(200, b'{"error": {"code": "", "message": ""}}'),
         Reply(200, b'{"accepted": 5, "errors": {"count": 0}}'),
@@ -139,7 +142,6 @@ def test_a_bulk_answer_counts_only_its_failed_items():
         Reply(200, b'{"code": 1000, "message": "stored 5 events"}'),
         Reply(200, b'{"error": "no"}'),
         Reply(200, b'{"error": {"code": 200, "message": "an attribute was shortened"}}'),
-        Reply(200, b"<html><title>Intranet</title><p>Stored.</p><input type=password>", HTML),
     ],
 )
 def test_an_ordinary_answer_is_a_delivery(connect, reply):
@@ -149,38 +151,49 @@ def test_an_ordinary_answer_is_a_delivery(connect, reply):
     assert log.reports == []
 
 
-@pytest.mark.parametrize("scheme", ["http", "otlp+http"])
+OK = b"HTTP/1.1 200 OK\r\n"
+CHUNKED = OK + b"Transfer-Encoding: chunked\r\n\r\n%x\r\n" % 2_000_000
+SIZED = OK + b"Content-Length: 2000000\r\n\r\n"
+
+
+@pytest.mark.parametrize("scheme", ["http", "loki+http", "otlp+http"])
 @pytest.mark.parametrize(
-    ("start", "length", "is_delivery"),
+    ("answer", "stalls", "reason"),
     [
-        pytest.param(b'{"errors": false, "fail', 200_000, True, id="success that stalls"),
-        pytest.param(b'{"errors": false, "fail', 1_200_000, True, id="success above the limit"),
-        pytest.param(b"<html><title>Sign in</title>", 200_000, False, id="sign-in that stalls"),
-        pytest.param(b"<html><title>Sign in</title>", 1_200_000, False, id="sign-in above the limit"),
-        pytest.param(b"<html><input type=password>", 0, True, id="header of a page with a login box"),
+        pytest.param(SIZED, True, "not accepted within", id="no body yet"),
+        pytest.param(SIZED + b'{"ok": tr', False, "incomplete", id="short"),
+        pytest.param(CHUNKED + b"x" * 200_000, False, "incomplete", id="long"),
+        pytest.param(CHUNKED + b"x" * 1_200_000, False, "", id="chunks above the limit"),
+        pytest.param(SIZED + b"x" * 1_200_000, False, "", id="length above the limit"),
+        pytest.param(OK + b"\r\nok", False, "", id="ended by the close"),
+        pytest.param(CHUNKED + b"<html>" + b"x" * 1_200_000, False, "web page", id="page above the limit"),
+        pytest.param(b"HTTP/1.1 260 status\r\n\r\ningestion blocked", False, "260 status", id="blocked Loki"),
+        pytest.param(b"HTTP/1.1 429 Busy\r\n\r\nrate limit", False, "429 Busy: rate limit$", id="no advice"),
     ],
 )
-def test_an_answer_without_an_end_is_judged_by_its_start_if_that_is_long(
-    scheme, length, start, is_delivery, tmp_path, monkeypatch
+def test_only_a_complete_answer_of_success_is_a_delivery(
+    scheme, answer, stalls, reason, tmp_path, monkeypatch
 ):
     monkeypatch.setenv("no_proxy", "*")
 
-    def answer(sock):
+    def reply(sock):
         sock.recv(65_536)
         with suppress(ConnectionError):
-            sock.sendall(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n" % 2_000_000)
-            sock.sendall(start + b"x" * length)
+            sock.sendall(answer)
+            if not stalls:
+                sock.shutdown(SHUT_WR)
             while sock.recv(65_536):
                 pass
 
     collector = Collector()
-    collector.handle = answer
+    collector.handle = reply
     with shipping_logs() as ship, closing(collector.server):
-        log = ship(tmp_path, f"{scheme}://{HOST}:{collector.server.server_port}/")
+        url = f"{scheme}://{HOST}:{collector.server.server_port}/"
+        log = ship(tmp_path, url, ship_timeout_s=2.5 if stalls else 60.0)
         log.emit_numbered(1)
         wait_until(lambda: view(log).sent or log.reports, "the outcome")
-        assert bool(view(log).sent) == is_delivery
-        assert is_delivery or "Sign in" in log.reports_named("shipping_failed")[0]["reason"]
+        assert (view(log).sent, view(log).refused) == (0 if reason else 1, 0)
+        assert not reason or re.search(reason, log.reports_named("shipping_failed")[0]["reason"])
 
 
 @pytest.mark.parametrize("form", [b"%b", b"[%b]", b'{"data": %b}'])

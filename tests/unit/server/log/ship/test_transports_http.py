@@ -75,14 +75,14 @@ def test_a_long_reason_phrase_is_truncated():
 
 
 def test_a_negative_chunk_size_is_a_failure_and_not_a_crash() -> None:
-    assert "the answer is not HTTP" in deliver(RawServer(CHUNKED + b"-5\r\nabc\r\n", b""))
+    assert "the answer is incomplete" in deliver(RawServer(CHUNKED + b"-5\r\nabc\r\n", b""))
 
 
 @pytest.mark.parametrize(
     ("first", "further", "problem"),
     [
         (b"", b"HTTP/1.1 100 Continue\r\n\r\n" * 4000, "a response that is not HTTP"),
-        (CHUNKED + b"-1\r\n", b"x" * 100_000, "the answer is not HTTP"),
+        (CHUNKED + b"-1\r\n", b"x" * 100_000, "the answer is incomplete"),
         (CHUNKED + b"0\r\n", b"a: b\r\n" * 20_000, ""),  # the status was received, which is enough
         (OK + b"\r\n", b"x" * 100_000, ""),
     ],
