@@ -6,10 +6,9 @@ Failures are also reported on the local terminal, because the log events about t
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 
 from gossip.common.config.sinks import is_local_sink, list_sinks
-from gossip.common.util.disk import HUNG
 from gossip.core.events import Event
 from gossip.core.settings import LogSettings
 from gossip.core.text import printable
@@ -69,9 +68,7 @@ class SinkStatus:
         sink = event.sink
         if sink in self.failing:  # a delayed report may come after the recovery
             self._log.emit(event)
-            consequence = "are lost" if is_local_sink(sink) else "wait in the spool"
-            if event.reason == HUNG and is_local_sink(sink):
-                consequence = "wait in memory"
+            consequence = "wait in memory" if is_local_sink(sink) else "wait in the spool"
             self.print_line(f"{sink} is not accepting events: {self.failing[sink]}; events {consequence}")
 
 
@@ -83,29 +80,23 @@ def logs_to_stdio(log: LogSettings) -> bool:
 class LogLossWatch:
     """Lists a problem for each counter of lost events that has grown recently.
 
-    Create it before shipping starts, because some counters survive a restart. `failing_sinks` is the live
-    mapping of `SinkStatus`: a local sink that fails is a problem of its own, which explains its losses.
+    Create it before shipping starts, because some counters survive a restart.
     """
 
-    def __init__(self, router: LogRouter, failing_sinks: Mapping[str, str]) -> None:
+    def __init__(self, router: LogRouter) -> None:
         self._router = router
-        self._failing_sinks = failing_sinks
-        self._was_failing = False  # a local sink, at the previous call
         self._counts = dict(self._read_counts())
         self._grew_at: dict[Problem, float] = {}
 
     def list_problems(self) -> Iterator[Problem]:
         """Yield the current problems. Call this regularly, because it samples the counters."""
         now = time.monotonic()
-        is_failing = any(map(is_local_sink, self._failing_sinks))
         counts = dict(self._read_counts())
         self._grew_at = {problem: at for problem, at in self._grew_at.items() if problem in counts}
         for problem, count in counts.items():
-            is_explained = problem.subject == _LOCAL and (is_failing or self._was_failing)
-            if count > self._counts.get(problem, count) and not is_explained:
+            if count > self._counts.get(problem, count):
                 self._grew_at[problem] = now
         self._counts = counts
-        self._was_failing = is_failing
         yield from (problem for problem, at in self._grew_at.items() if now - at < _QUIET_S)
         yield from (
             describe_unsaved_offset(each.name, each.save_error)
@@ -116,7 +107,10 @@ class LogLossWatch:
     def _read_counts(self) -> Iterator[tuple[Problem, int]]:
         """Yield each way to lose events, and how many were lost that way."""
         remedy = "log to a faster destination, or raise log.level"
-        yield describe_log_loss(_LOCAL, "it is too slow", remedy), self._router.dropped
+        yield describe_log_loss(_LOCAL, "it is too slow", remedy), self._router.dropped_as_slow
+        remedy = "look for shipping_failed in the log, which gives the reason, or raise log.buffer_max_events"
+        why = "writes failed until the buffer was full"
+        yield describe_log_loss(_LOCAL, why, remedy), self._router.dropped_while_failing
         for sink in self._router.shipper_views():
             remedy = "repair the collector, or raise log.spool_max_bytes"
             yield describe_log_loss(sink.name, "the spool is full", remedy), sink.dropped

@@ -35,12 +35,14 @@ from gossip.process.hangup import HangupHandler
 from gossip.process.log_reload import follow_settings
 from gossip.process.log_status import LogLossWatch, SinkStatus, logs_to_stdio
 from gossip.process.parent import crash_at_eof, follow_program, has_program_ended
+from gossip.process.pause_watch import PauseWatch
 from gossip.server.check_config import prepare_start
 from gossip.server.commands import overview
 from gossip.server.daemon import Daemon
 from gossip.server.feature_set import Feature
 from gossip.server.log.daemon_events import ConfigWarning, OpenToAll
 from gossip.server.log.logger import EventLog, NodeLog, create_event_log
+from gossip.server.log.loss_record import find_loss_record
 from gossip.server.log.queued_stream import QueuedStream, queue_standard_error
 from gossip.server.log.router import CLOSE_S, CONFIRM_LAST_S, LogRouter, find_terminal_levels, open_log_router
 from gossip.server.log.writer import LogOpenError
@@ -259,6 +261,7 @@ def _open_features(
     wiring.open_dns(daemon, settings, log)
     wiring.open_control_socket(daemon, settings, log, is_required=until_eof)
     wiring.open_systemd_notifier(daemon, log)
+    daemon.register(Feature(close=PauseWatch(log.emit).close))
     return settings
 
 
@@ -325,9 +328,9 @@ def _start_log_shipping(first: Daemon, log: EventLog, router: LogRouter) -> Sink
 
     sink_status = SinkStatus(log.bind(str(first.address)), print_unless_logged)
     first.failing_sinks = sink_status.failing
-    first.register(Feature(problems=LogLossWatch(router, sink_status.failing).list_problems))
+    first.register(Feature(problems=LogLossWatch(router).list_problems))
     follow_settings(first.config, log, router, sink_status.forget)
-    router.start_shipping(sink_status.emit)
+    router.start_shipping(sink_status.emit, find_loss_record(first.config.current))
     return sink_status
 
 

@@ -54,7 +54,7 @@ def test_a_node_reports_a_collectors_failure_once_and_then_its_recovery(
 
 def test_a_node_reports_a_full_disk_for_its_log_file(spawn: Spawn) -> None:
     node = spawn(Process, "--listen", f"127.0.0.1:{free_ports(1)[0]}", *settings(log__file="/dev/full"))
-    lost = "file:/dev/full is not accepting events: No space left on device; events are lost"
+    lost = "file:/dev/full is not accepting events: No space left on device; events wait in memory"
     wait_until(lambda: f"gossipd: {lost}\n" in node.stderr, "the warning")
     assert json.loads(node.ask("status --json")[0])["failing_sinks"] == {
         "file:/dev/full": "No space left on device"
@@ -76,5 +76,5 @@ def test_doctor_reports_failing_sinks(tmp_path: Path) -> None:
 
     assert found().severity == "ok"
     assert "wait in the spool" in found(collector="refused").remedy
-    assert "are lost" in found(**{"file:log": "the disk is full"}).remedy
+    assert "wait in memory" in found(**{"file:log": "the disk is full"}).remedy
     assert found(collector="refused")[:3] == ("fail", "log", "collector is not accepting events: refused")

@@ -13,6 +13,7 @@ from msgspec import field
 
 from gossip.core.events import Event
 from gossip.core.wire.address import Address
+from gossip.version import __version__
 
 
 class JoinUnresolved(
@@ -56,6 +57,7 @@ class ListenerStarted(Event, name="listener_started", module="listener"):
     trust: Literal["verify", "hearsay"]
     state: int
     timestamp: int
+    gossipd_version: str = __version__  # many users have `version` in `log.fields`
 
 
 class ListenerExhausted(
@@ -150,11 +152,11 @@ class DnsOpened(Event, name="dns_opened", module="dns"):
 
 
 class EventsDropped(Event, name="events_dropped", module="log", level="warning"):
-    """A log destination was too slow, and `count` lines were not written. Logged whatever the log level.
+    """A log destination was slow or failing, and `count` lines were lost. Logged whatever the log level.
 
     Only the destination that missed the lines receives this event. Its `id` begins with `*`, so that it
     leaves no gap in the line numbers at other destinations. If several nodes share the log, `node` is
-    omitted.
+    omitted. Lines that were lost at a stop are reported after the next start.
     """
 
     count: int
@@ -163,7 +165,7 @@ class EventsDropped(Event, name="events_dropped", module="log", level="warning")
 class ShippingFailed(
     Event, name="shipping_failed", module="log", level="warning", repeats=("sink", "reason")
 ):
-    """A collector or a local file did not accept events. Events for a collector stay in the spool."""
+    """A collector or a local file did not accept events. They wait in the spool, or in memory."""
 
     sink: str
     reason: str
@@ -176,10 +178,14 @@ class ShippingResumed(Event, name="shipping_resumed", module="log", repeats=("si
 
 
 class SpoolDropped(Event, name="spool_dropped", module="log", level="error"):
-    """The spool was full or lost a file, and `count` events never reached a collector."""
+    """The spool was full or lost a file, and `count` events never reached a collector.
+
+    This report waits in the spool too, and may be dropped in turn. So at the collector, read `dropped_total`.
+    """
 
     sink: str
     count: int
+    dropped_total: int = 0
 
 
 class SpoolDamaged(Event, name="spool_damaged", module="log", level="error"):
@@ -294,6 +300,15 @@ class ParentProgramExited(Event, name="program_gone", module="process", level="w
 
     The node exits too, without announcing that it leaves, so its peers detect it as dead.
     """
+
+
+class ProcessPaused(Event, name="process_paused", module="process", level="warning"):
+    """The process did not run for about `for_s` seconds: it was stopped or starved, or its host suspended.
+
+    Pauses of five seconds or more are logged. Peers may have declared this node dead meanwhile.
+    """
+
+    for_s: float
 
 
 class StartFailed(Event, name="start_failed", module="process", level="error"):

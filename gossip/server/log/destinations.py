@@ -14,13 +14,14 @@ from typing import Protocol
 
 from gevent.monkey import get_original
 
+from gossip.common.config.data_dir import is_same_file
 from gossip.core.settings import LogSettings
 from gossip.server.log.rotation import (
     create_successor,
     has_other_writer,
     lock_rotation,
     names_descriptor,
-    shift_files,
+    rotate_files,
 )
 from gossip.server.log.ship.event_header import parse_event_header, parse_timestamp_ns
 
@@ -28,8 +29,13 @@ from gossip.server.log.ship.event_header import parse_event_header, parse_timest
 class Destination(Protocol):
     """Where a LogWriter writes. `put` and `close` run in the writer's thread and may block."""
 
+    written = 0  # lines so far, if the destination counts them. This shows how far a stalled `put` has got.
+
     def put(self, lines: Sequence[bytes], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
-        """Write lines until done, an error, or `stopped()`; return how many were taken, and any error."""
+        """Write lines until done, an error, or `stopped()`; return how many are complete, and any error.
+
+        The next call must begin with the first incomplete line, because a part of it may be written.
+        """
 
     def reopen(self) -> None:
         """If this is a file, reopen its path before the next line: the file was rotated externally."""
@@ -39,6 +45,7 @@ class Destination(Protocol):
         """Release the destination's resources."""
 
 
+_NEW_LOG_MODE = 0o640
 _CREATE_ATTEMPTS = 5  # another node may rotate a new file before this node has opened it
 _POLL_MS = 100  # how often a thread that waits for a non-blocking descriptor checks whether to stop
 # gevent's own would start a second hub in the thread. os.write is never patched.
@@ -50,33 +57,32 @@ class DescriptorDestination(Destination):
 
     def __init__(self, fd: int) -> None:
         self._fd = fd
-        self._unfinished_line = _missing_newline(fd, f"/dev/fd/{fd}")  # the rest of a partially written line
+        self._cut_bytes = 0  # how much of the next line is already written
+        self._separator = _missing_newline(fd, f"/dev/fd/{fd}")
 
     def put(self, lines: Sequence[bytes], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
-        """Complete any partial line, then write `lines`. A partially written line counts as taken."""
+        """Write `lines`, continuing the first where an earlier call was cut off."""
         done = 0
-        while True:
-            self._unfinished_line, failure = _write_all(self._fd, self._unfinished_line, stopped)
-            if self._unfinished_line or done == len(lines) or stopped():
-                return done, failure
+        while done < len(lines) and not stopped():
             chunk = _next_chunk(lines, done)
             data = b"".join(chunk)
             try:
-                self._prepare_write(len(data))
+                if not self._cut_bytes:
+                    self._prepare_write(len(data))
             except OSError as error:
                 return done, error
-            rest, failure = _write_all(self._fd, data, stopped)
-            if not rest:
-                done += len(chunk)
-                continue
-            sent = len(data) - len(rest)
-            for line in chunk:
-                if sent <= 0:
-                    break
-                done += 1
-                self._unfinished_line = line[sent:]
-                sent -= len(line)
-            return done, failure
+            self._separator, failure = _write_all(self._fd, self._separator, stopped)
+            if self._separator:
+                return done, failure
+            rest, failure = _write_all(self._fd, data[self._cut_bytes :], stopped)
+            if rest:
+                whole, self._cut_bytes = _count_whole_lines(chunk, len(data) - len(rest))
+                self.written += whole
+                return done + whole, failure
+            self._cut_bytes = 0
+            self.written += len(chunk)
+            done += len(chunk)
+        return done, None
 
     def close(self) -> None:
         os.close(self._fd)
@@ -85,22 +91,12 @@ class DescriptorDestination(Destination):
         """Hook for subclasses, called before `size` bytes are written. May raise OSError."""
 
 
-class VerbatimDestination(Destination):
-    """Writes to a file descriptor, which `close` closes. A "line" may be any text, such as a progress bar."""
+class VerbatimDestination(DescriptorDestination):
+    """Adds no newline to what the file already has. A "line" may be any text, such as a progress bar."""
 
     def __init__(self, fd: int) -> None:
-        self._fd = fd
-
-    def put(self, lines: Sequence[bytes], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
-        """Write the lines unchanged. Return how many were written whole, and the error that stopped that."""
-        for done, line in enumerate(lines):
-            rest, failure = _write_all(self._fd, line, stopped)
-            if rest:
-                return done, failure
-        return len(lines), None
-
-    def close(self) -> None:
-        os.close(self._fd)
+        super().__init__(fd)
+        self._separator = b""
 
 
 class LogFile(DescriptorDestination):
@@ -134,10 +130,17 @@ class LogFile(DescriptorDestination):
             self._follow_path()
         except OSError as error:
             return 0, error
+        if self._cut_bytes and self.is_regular and not _ends_with(self._path, lines[0][: self._cut_bytes]):
+            self._start_new_line()  # the file was truncated to make room, or another node has written to it
         return super().put(lines, stopped)
 
     def reopen(self) -> None:
         self._is_stale = True
+
+    def _start_new_line(self) -> None:
+        """Make the next line start from its beginning, after any partial line in the file."""
+        self._cut_bytes = 0
+        self._separator = _missing_newline(self._fd, self._path)
 
     def _follow_path(self) -> None:
         """Reopen the path if that was requested, or if it no longer names the open file. Raises OSError."""
@@ -159,11 +162,12 @@ class LogFile(DescriptorDestination):
         """Open or create the file, replacing the current descriptor, and find its age. Raises OSError."""
         fd = self._open_descriptor()
         os.set_blocking(fd, True)
-        if self._fd < 0 or not os.path.sameopenfile(fd, self._fd):
-            self._unfinished_line = _missing_newline(fd, self._path)
+        is_other_file = self._fd < 0 or not os.path.sameopenfile(fd, self._fd)
         if self._fd >= 0:
             os.close(self._fd)
         self._fd = fd
+        if is_other_file:
+            self._start_new_line()
         self.is_regular = stat.S_ISREG(os.fstat(fd).st_mode)
         self._created_at = self._now()
         self._target: Path = self._path.resolve()  # the file, not a link to it
@@ -179,19 +183,24 @@ class LogFile(DescriptorDestination):
         """Return a new, non-blocking descriptor for the path. Raises OSError."""
         # With O_NONBLOCK, a named pipe without a reader is an error instead of a hang.
         flags = os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC
-        mode = 0o644 if self._fd < 0 else os.fstat(self._fd).st_mode & 0o777
+        mode = _NEW_LOG_MODE if self._fd < 0 else os.fstat(self._fd).st_mode & 0o777
         if self._fd >= 0 and self.is_regular and os.path.realpath(self._path) == str(self._target):
             with suppress(OSError):  # without hard links, the file is created below
                 for _ in range(_CREATE_ATTEMPTS):
                     with suppress(FileNotFoundError):
                         return os.open(self._path, flags)
                     create_successor(self._target, self._fd)
+        is_new = not self._path.exists()
         try:
-            return os.open(self._path, flags | (os.O_CREAT if self.is_regular else 0), mode)
+            fd = os.open(self._path, flags | (os.O_CREAT if self.is_regular else 0), mode)
         except OSError as error:
             if error.errno == errno.ENXIO and self._path.is_fifo():
                 raise OSError(errno.ENXIO, "the named pipe has no reader") from None
             raise
+        if is_new:
+            with suppress(OSError):
+                os.fchmod(fd, mode)  # the systemd unit's umask would lock out a log agent in the node's group
+        return fd
 
     def _prepare_write(self, size: int) -> None:
         """Rotate the file if it is too old, or if `size` more bytes would not fit."""
@@ -219,28 +228,33 @@ class LogFile(DescriptorDestination):
         """Continue in a new file. If that fails, the open file grows: events matter more than its size."""
         with suppress(OSError), lock_rotation(self._fd):
             if is_same_file(os.fstat(self._fd), self._path):  # or else another node has just rotated it
-                shift_files(self._path.resolve(), keep)
+                rotate_files(self._path.resolve(), self._fd, keep)
         self._follow_path()
-
-
-def is_same_file(opened: os.stat_result, path: str | Path) -> bool:
-    """Return whether `path` still names the file whose status is `opened`."""
-    with suppress(OSError):
-        return os.path.samestat(opened, os.stat(path))
-    return False
 
 
 def _missing_newline(fd: int, name: str | Path) -> bytes:
     """Return a newline if the open file ends in a partial line, as after a full disk; otherwise b""."""
     size = os.fstat(fd).st_size  # 0 for a pipe or a terminal
-    with suppress(OSError):
-        if size and is_same_file(os.fstat(fd), name):
-            reader = os.open(name, os.O_RDONLY | os.O_CLOEXEC)
-            try:
-                return b"" if os.pread(reader, 1, size - 1) == b"\n" else b"\n"
-            finally:
-                os.close(reader)
+    if size and is_same_file(os.fstat(fd), name) and not _ends_with(name, b"\n"):
+        return b"\n"
     return b""
+
+
+def _ends_with(path: str | Path, end: bytes) -> bool:
+    """Return whether a regular file ends with these bytes. If it cannot be read, assume that it does."""
+    with suppress(OSError), open(path, "rb", buffering=0) as file:
+        size = os.fstat(file.fileno()).st_size
+        return os.pread(file.fileno(), len(end), max(0, size - len(end))) == end
+    return True
+
+
+def _count_whole_lines(lines: Sequence[bytes], size: int) -> tuple[int, int]:
+    """Return how many `lines` fit into their first `size` bytes, and how many bytes of the next do."""
+    whole = 0
+    while size >= len(lines[whole]):
+        size -= len(lines[whole])
+        whole += 1
+    return whole, size
 
 
 def _next_chunk(lines: Sequence[bytes], start: int) -> Sequence[bytes]:

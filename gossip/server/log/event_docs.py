@@ -25,7 +25,7 @@ COMMON_FIELD_DOCS: Final[Mapping[str, str]] = {
     "that was sent twice has the same id, and a missing number means a dropped line",
     "node_name": "the name of the node that wrote the line",
     "member_name": "the name of the `member`, `peer` or `sender` in this line",
-    "repeated": "how many events this line represents, if repeats were suppressed",
+    "repeated": "how many events this line represents, if some were suppressed",
 }
 MODULE_DOCS: Final[Mapping[Module, str]] = {
     "pull": "reading other nodes' tables",
@@ -62,6 +62,7 @@ FIELD_DOCS: Final[Mapping[str, str]] = {
     "context": "what the event loop was doing",
     "changes": "how often the member died or rejoined within five minutes",
     "count": "how many lines",
+    "dropped_total": "the sum of `count` in all reports about this collector so far, even across restarts",
     "duration_ms": "the time from the decision to pull until the end of the pull",
     "end": "why reading stopped",
     "entries": "how many of the lines are entries",
@@ -69,6 +70,7 @@ FIELD_DOCS: Final[Mapping[str, str]] = {
     "failures": "how many pulls from that node have failed in a row",
     "for_s": "the duration",
     "former": "the address of the node that previously used the data directory",
+    "gossipd_version": "the version of gossipd",
     "greenlet": "the name of the greenlet",
     "lacking": (
         "the exhausted resource: `descriptors`, `threads`, `processes`, `memory`, `disk`, or "
@@ -279,9 +281,9 @@ def describe_type(name: str, hint: Any) -> str:
 
 
 def describe_logging(spec: EventSpec, *, is_brief: bool = False) -> str:
-    """Return a sentence with an event's module and level, and the fields that identify its repeats.
+    """Return a sentence with an event's module and level, and the fields that it is rate-limited by.
 
-    If `is_brief`, say nothing about repeats that are never suppressed.
+    If `is_brief`, say nothing about an event that is never rate-limited.
     """
     level = spec.level + "".join(
         f", or {one} if `{spec.event.lower_by}` is `{why}`" for why, one in spec.event.lower.items()
@@ -289,5 +291,5 @@ def describe_logging(spec: EventSpec, *, is_brief: bool = False) -> str:
     same = " and ".join(f"`{name}`" for name in spec.repeats)
     if is_brief and not same:
         return f"Module {spec.module}, level {level}."
-    repeats = f"events with the same {same} count as repeats" if same else "repeats are never suppressed"
+    repeats = f"rate-limited for each {same}" if same else "never rate-limited"
     return f"Module {spec.module}, level {level}; {repeats}."

@@ -3,19 +3,33 @@
 The node that holds an `flock` on the full file renames the old files first, and the full file last. So no
 successor exists, and no second rotation can begin, until all renames are done. Writers take no lock: a line
 that is written during a rotation ends up in `PATH.1`.
+
+logrotate gives its archives the same names. So the hidden file `.NAME.rotated` lists the archives that a node
+has made, and only those are ever deleted. Any other numbered file just moves up, which keeps the order.
 """
 
 from __future__ import annotations
 
 import fcntl
+import hashlib
 import os
+import re
 import stat
+import struct
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from itertools import count
 from pathlib import Path
 
+from gossip.common.util.atomic_file import replace_atomically
+
+# Linux stores an ACL as a version, followed by sorted entries of a tag, the rights, and a user or group ID.
 _ACL = "system.posix_acl_access"
+_ACL_VERSION = struct.pack("<I", 2)
+_ACL_ENTRY = struct.Struct("<HHI")
+_OWNER, _OWNING_GROUP, _NAMED_GROUP, _MASK, _OTHERS = 0x01, 0x04, 0x08, 0x10, 0x20
+_NO_ID = 0xFFFFFFFF
 
 
 def names_descriptor(path: Path) -> bool:
@@ -54,15 +68,47 @@ def lock_rotation(fd: int) -> Iterator[None]:
             fcntl.flock(fd, fcntl.LOCK_UN)
 
 
-def shift_files(path: Path, keep: int) -> None:
-    """Rename `log` to `log.1` and so on, up to the first free number or else `keep`. Raises OSError.
+def rotate_files(path: Path, fd: int, keep: int) -> None:
+    """Rename the open `log` to `log.1` and so on, leaving at most `keep` own archives. Raises OSError.
 
-    If a rotation fails half-way, the next one therefore completes it without losing a file.
+    The renames end at the first free number. If a rotation fails half-way, the next one therefore completes
+    it without losing a file.
     """
-    names = [path, *(path.with_name(f"{path.name}.{number}") for number in range(1, keep + 1))]
-    free = next((number for number in range(1, keep) if not names[number].exists()), keep)
-    for number in range(free, 0, -1):
-        os.replace(names[number - 1], names[number])
+    ledger = path.with_name(f".{path.name}.rotated")
+    own = _find_own_archives(path, ledger)
+    for expired in own[keep - 1 :]:  # first, because the ledger needs room on a full disk
+        expired.unlink()
+    with replace_atomically(ledger, _name_temporary(path), 0o600) as file:
+        file.write(b"\n".join(map(_identify_file, [path, *own[: keep - 1]])))
+        if os.fstat(fd).st_mode & (stat.S_IWGRP | stat.S_IWOTH):  # another user's node may share the log
+            _copy_permissions(fd, file.fileno())
+    free = next(number for number in count(1) if not os.path.lexists(f"{path}.{number}"))
+    for number in range(free, 1, -1):
+        os.replace(f"{path}.{number - 1}", f"{path}.{number}")
+    os.replace(path, f"{path}.1")
+
+
+def _find_own_archives(path: Path, ledger: Path) -> list[Path]:
+    """Return the numbered files that `ledger` lists, newest first. Raises OSError."""
+    listed = set()
+    with suppress(FileNotFoundError, PermissionError):
+        listed = set(ledger.read_bytes().splitlines())
+    pattern = re.compile(re.escape(path.name) + r"\.([1-9][0-9]*)")
+    numbers = sorted(int(found[1]) for found in map(pattern.fullmatch, os.listdir(path.parent)) if found)
+    archives = (Path(f"{path}.{number}") for number in numbers)
+    return [each for each in archives if each.is_file() and _identify_file(each) in listed]
+
+
+def _identify_file(path: Path) -> bytes:
+    """Return what survives a rename but no copy: the inode and, as inodes are reused, the first line."""
+    first_line = b""
+    with suppress(PermissionError), path.open("rb") as file:
+        first_line = file.readline(4096)
+    return f"{path.lstat().st_ino} {hashlib.sha256(first_line).hexdigest()}".encode()
+
+
+def _name_temporary(path: Path) -> Path:
+    return path.with_name(f".gossipd-{os.urandom(8).hex()}")
 
 
 def create_successor(path: Path, old_fd: int) -> None:
@@ -71,7 +117,7 @@ def create_successor(path: Path, old_fd: int) -> None:
     The file gets its name only once it has its permissions. Otherwise a log agent could be denied access, and
     another node could fill and rotate the file, and so pass the wrong permissions on to all later files.
     """
-    temporary = path.with_name(f".gossipd-{os.urandom(8).hex()}")
+    temporary = _name_temporary(path)
     fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
         _copy_permissions(old_fd, fd)
@@ -83,20 +129,42 @@ def create_successor(path: Path, old_fd: int) -> None:
 
 
 def _copy_permissions(old_fd: int, new_fd: int) -> None:
-    """Give a new file the group, mode, ACL and owner of the old one, as far as this process may."""
+    """Give a new file the group, mode, ACL and owner of the old one, as far as this process may.
+
+    Only root can assign a group that it does not belong to, such as a log agent's `adm`. Such a group keeps
+    its rights through an ACL entry, and the node's own group gets no more than other users.
+    """
     old = os.fstat(old_fd)
+    with suppress(OSError):
+        os.fchown(new_fd, -1, old.st_gid)
     new = os.fstat(new_fd)
     mode = old.st_mode & 0o777
     if new.st_gid != old.st_gid:
-        try:
-            os.fchown(new_fd, -1, old.st_gid)
-        except OSError:  # the node's own group gets the rights of other users, not those of the old group
-            mode = (mode & ~stat.S_IRWXG) | ((mode & stat.S_IRWXO) << 3)
+        mode = (mode & ~stat.S_IRWXG) | ((mode & stat.S_IRWXO) << 3)
     with suppress(OSError):
         os.fchmod(new_fd, mode)
     if sys.platform == "linux":
+        acl = b""
         with suppress(OSError):  # most files have no ACL
-            os.setxattr(new_fd, _ACL, os.getxattr(old_fd, _ACL))
+            acl = os.getxattr(old_fd, _ACL)
+        if new.st_gid != old.st_gid:
+            acl = _name_group_in_acl(acl, old)
+        if acl:
+            with suppress(OSError):
+                os.setxattr(new_fd, _ACL, acl)
     if new.st_uid != old.st_uid:
         with suppress(OSError):
             os.fchown(new_fd, old.st_uid, -1)
+
+
+def _name_group_in_acl(acl: bytes, old: os.stat_result) -> bytes:
+    """Return the old file's ACL, if any, with the owning group's rights in an entry of their own."""
+    shifts = {_OWNER: 6, _OWNING_GROUP: 3, _MASK: 3, _OTHERS: 0}
+    entries = {(tag, _NO_ID): (old.st_mode >> shift) & 0o7 for tag, shift in shifts.items()}
+    for tag, rights, whose in _ACL_ENTRY.iter_unpack(acl.removeprefix(_ACL_VERSION)):
+        entries[tag, whose] = rights
+    named = _NAMED_GROUP, old.st_gid
+    entries[named] = entries.get(named, 0) | entries[_OWNING_GROUP, _NO_ID]
+    entries[_OWNING_GROUP, _NO_ID] = entries[_OTHERS, _NO_ID]
+    packed = (_ACL_ENTRY.pack(tag, rights, whose) for (tag, whose), rights in sorted(entries.items()))
+    return _ACL_VERSION + b"".join(packed)

@@ -13,7 +13,8 @@ import os
 import stat
 import sys
 import time
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -25,11 +26,13 @@ from gevent.lock import BoundedSemaphore
 from gossip.common.config.loader import advertised_address
 from gossip.common.config.sinks import Sink, list_sinks
 from gossip.common.util.disk import call_disk
+from gossip.common.util.terminal import print_error
 from gossip.core.settings import LogSettings, Settings
 from gossip.core.text import describe_error, printable
 from gossip.server.log.daemon_events import ShippingFailed, ShippingResumed
 from gossip.server.log.destinations import LogFile
 from gossip.server.log.local_format import LineFormat, choose_line_format
+from gossip.server.log.loss_record import save_losses, take_losses
 from gossip.server.log.sink_levels import VERBOSE_MARK, is_wanted
 from gossip.server.log.writer import LineSink, LogOpenError, LogWriter
 
@@ -78,6 +81,7 @@ class LogRouter:
         self._collectors: Collectors | None = None
         self._closed_collectors: Collectors | None = None
         self._dropped_by_closed = 0
+        self._loss_record: Path | None = None
         self._emit: Emit | None = None
         self._lock = BoundedSemaphore()  # a stop can come during a reload
 
@@ -89,6 +93,16 @@ class LogRouter:
     def dropped(self) -> int:
         """The number of lines dropped since the start, summed over all destinations."""
         return self._dropped_by_closed + sum(writer.dropped for writer in self._writers)
+
+    @property
+    def dropped_as_slow(self) -> int:
+        """The number of lines that the open destinations have dropped although no write had failed."""
+        return sum(writer.dropped - writer.dropped_while_failing for writer in self._writers)
+
+    @property
+    def dropped_while_failing(self) -> int:
+        """The number of lines that the open destinations have dropped while their writes failed."""
+        return sum(writer.dropped_while_failing for writer in self._writers)
 
     @property
     def _writers(self) -> list[LogWriter]:
@@ -166,7 +180,7 @@ class LogRouter:
             unused = [writer for writer in self._writers if writer not in in_use]
             for writer in unused:
                 writer.watch_failures(lambda _: None)
-            _close_writers(unused, CLOSE_S)
+            _print_losses(_close_writers(unused, CLOSE_S))
             names = [writer.name for writer in unused]
             if self._collectors is not None:
                 names += self._collectors.settle(self._remote, CLOSE_S)
@@ -236,14 +250,24 @@ class LogRouter:
         if self._emit is not None:
             writer.watch_failures(partial(log_status, self._emit))
 
-    def start_shipping(self, emit: Emit) -> None:
-        """Discard the backlogs of former sinks, and start the shippers. `emit` logs delivery problems."""
+    def start_shipping(self, emit: Emit, loss_record: Path | None = None) -> None:
+        """Discard the backlogs of former sinks, and start the shippers. `emit` logs delivery problems.
+
+        The losses in the file `loss_record` are reported to their sinks, and `close` saves its own there.
+        """
         self._emit = emit
+        self._loss_record = loss_record
         if self._collectors is not None:
             self._collectors.forget_former_sinks()
         for writer in self._writers:
             self._watch(writer)
         self._start_shippers()
+        losses = take_losses(loss_record) if loss_record else {}
+        for writer in self._writers:
+            writer.report_earlier_drops(losses.get(writer.name, 0))
+        for shipper in self._shippers:
+            if losses:  # even for 0, because the latest report with the total may be among the lost lines
+                shipper.report_drops(losses.get(shipper.view().name, 0))
 
     def _start_shippers(self) -> None:
         for shipper in self._shippers:
@@ -264,12 +288,22 @@ class LogRouter:
 
         A TCP sink that has sent everything gets up to `confirm_s` more for the confirmation. A RELP or HTTP
         sink that makes progress with a backlog may continue until the monotonic time `ship_by`.
+
+        Losses that can no longer be logged are printed on standard error, and saved for the next start.
         """
         with self._lock:
             deadline = time.monotonic() + timeout_s
-            _close_writers(self._writers, timeout_s)
+            logged = self._count_spool_drops()
+            losses = _close_writers(self._writers, timeout_s)
             if self._collectors is not None:
                 self._collectors.close(deadline, confirm_s, ship_by)
+            losses += self._count_spool_drops() - logged
+            _print_losses(losses)
+            if losses and self._loss_record:
+                gevent.spawn(_save_losses, self._loss_record, losses).join(CLOSE_S)  # the disk may hang
+
+    def _count_spool_drops(self) -> Counter[str]:
+        return Counter({view.name: view.dropped for view in self.shipper_views()})
 
     def _render_drop_report(self, count: int) -> bytes:
         assert self.render_dropped is not None, "the log that writes to it sets this"
@@ -286,8 +320,24 @@ def _open_destination(
     return file, file.is_regular
 
 
-def _close_writers(writers: Sequence[LogWriter], timeout_s: float) -> None:
-    gevent.joinall([gevent.spawn(writer.close, timeout_s) for writer in writers], raise_error=True)
+def _close_writers(writers: Sequence[LogWriter], timeout_s: float) -> Counter[str]:
+    """Close the writers concurrently. Return, by name, how many lines they have lost without a report."""
+    closing = [gevent.spawn(writer.close, timeout_s) for writer in writers]
+    losses = Counter[str]()
+    for writer, greenlet in zip(writers, closing, strict=True):
+        if lost := greenlet.get():
+            losses[writer.name] += lost
+    return losses
+
+
+def _print_losses(losses: Mapping[str, int]) -> None:
+    for name, count in losses.items():
+        print_error(f"events lost for {printable(name)}: {count}", "warning")
+
+
+def _save_losses(path: Path, losses: Mapping[str, int]) -> None:
+    with suppress(OSError):
+        call_disk(path, partial(save_losses, path, losses))
 
 
 class _RecordingSink:

@@ -2,7 +2,8 @@
 
 - `write` never blocks and never raises, and lines keep their order.
 - When the queue is full, new lines are dropped and counted. One line reports the count once there is room.
-- After a failed write, such as to a full disk or a pipe without a reader, that report is retried regularly.
+- After a failed write, such as to a full disk or a pipe without a reader, the lines wait and are retried.
+- `close` returns the number of lines that were neither written nor reported.
 - Lines are written whole. The only exception is a line longer than PIPE_BUF (a huge traceback) if the process
   exits while the reader is stalled. A partial line left by an earlier process is terminated first.
 """
@@ -10,7 +11,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import nullcontext
 from itertools import islice
 from typing import Protocol
@@ -26,6 +27,8 @@ from gossip.server.log.worker_thread import WorkerThread
 
 _BATCH_LINES = 512  # a round trip to the thread costs about 40 us, so lines are batched
 _RETRY_S = 1.0
+# A full queue still takes this rare event, which would otherwise count as one lost line instead of thousands.
+_SPOOL_DROPPED = b'"level":"error","event":"spool_dropped","node"'
 
 
 class LineSink(Protocol):
@@ -39,6 +42,12 @@ class LineSink(Protocol):
 
 class LogOpenError(Exception):
     """A log destination cannot be opened. The message is one line for the user."""
+
+
+class _DropReport(bytes):
+    """A queued line that reports `lost` dropped lines."""
+
+    lost: int
 
 
 class LogWriter:
@@ -63,35 +72,45 @@ class LogWriter:
         self._is_on_disk = is_on_disk
         self.name = name
         self._line_format = line_format
-        self._failure: OSError | None = None  # why the last lines were lost, or are stuck
+        self._failure: OSError | None = None  # why the queued lines are stuck
         self._on_failure_change: Callable[[OSError | None], object] = lambda _: None
         self.render_dropped: Callable[[int], bytes] | None = None  # None: drops are counted, not reported
         self.dropped = 0  # since the start
+        self.dropped_while_failing = 0  # the rest was dropped because the destination was too slow
         self._unreported = 0
+        self._written = 0
         self._destination = (
             DescriptorDestination(destination) if isinstance(destination, int) else destination
         )
         self._max_events = max_events
         self._linger_s = linger_s
         self._on_written = on_written
-        self._queue: deque[bytes | int] = deque()  # an int is a pending report of that many drops
+        self._queue: deque[bytes] = deque()
         self._wake = Flag()
         self._idle = Flag()
         self._closing = self._abandoned = False
+        self._skip_delay = Flag()
         # Not the hub's thread pool: name lookups can hang there, which is when the log is needed most.
         self._thread = WorkerThread()
         self.greenlet = Greenlet.spawn(self._run)
 
     def write(self, line: bytes) -> None:
         """Queue one line, including its newline, or drop it if the queue is full or closed. Never blocks."""
-        if self._closing or len(self._queue) >= self._max_events:
+        if self._closing or (len(self._queue) >= self._max_events and _SPOOL_DROPPED not in line):
             self.dropped += 1
+            self.dropped_while_failing += self._failure is not None
             self._unreported += 1
             return
         if text := self._line_format(line):
             self._report_drops()
             self._queue.append(text)
             self._wake.set()
+
+    def report_earlier_drops(self, count: int) -> None:
+        """Queue a report of lines that an earlier process has lost."""
+        self._unreported += count
+        self._report_drops()
+        self._wake.set()
 
     def reopen(self) -> None:
         """Make the destination reopen its file before the next line."""
@@ -107,44 +126,54 @@ class LogWriter:
             on_change(self._failure)
 
     def wait_until_written(self, timeout_s: float) -> None:
-        """Block this greenlet until the queue is empty, for at most `timeout_s`."""
-        if self._queue:
+        """Block this greenlet until the queue is empty or a write fails, for at most `timeout_s`."""
+        if self._queue and self._failure is None:
             self._idle.clear()
             self._idle.wait(timeout_s)
 
-    def close(self, timeout_s: float) -> None:
-        """Write the queued lines for at most `timeout_s`, drop the rest, and stop.
+    def close(self, timeout_s: float) -> int:
+        """Write the queued lines until an error or for `timeout_s`, and stop.
 
-        The process can exit even if the thread is stuck in a write; the descriptor is closed once that write
-        returns.
+        Returns how many lines are lost without a written report; a second call returns 0. The process can
+        exit even if the thread is stuck in a write; the descriptor is closed once that write returns.
         """
+        if self._closing:
+            return 0
         self._closing = True
         self._wake.set()
+        self._skip_delay.set()
         self.greenlet.join(timeout_s)
         self._abandoned = True
+        written_of_batch = max(0, self._destination.written - self._written)
+        for line in islice(self._queue, written_of_batch, None):
+            if isinstance(line, _DropReport):
+                self._unreported += line.lost
+            else:
+                self._unreported += 1
+                self.dropped += 1
+                self.dropped_while_failing += self._failure is not None
+        return self._unreported
 
     def _run(self) -> None:
         """Write batches until the writer is closed, then close the destination."""
-        while self._queue or not self._closing:
-            if self._queue:
-                self._write_batch()
-            else:
+        while not self._abandoned and (self._queue or not self._closing):
+            is_last_try = self._closing
+            if not self._queue:
                 self._idle.set()
                 self._wake.clear()
-                if not self._wake.wait(None if self._failure is None else _RETRY_S):
-                    self._report_drops()
+                self._wake.wait()
                 if self._linger_s and not self._closing:
                     gevent.sleep(self._linger_s)
-        self._report_drops()
-        self._put(list(self._queue), lambda: False)  # also completes a partially written line
-        self._queue.clear()
+            elif not self._write_batch():
+                if is_last_try:
+                    break
+                self._idle.set()
+                self._skip_delay.wait(_RETRY_S)
         self._thread.call(self._destination.close)
         self._thread.stop()
 
-    def _write_batch(self) -> None:
-        """Write one batch from the head of the queue; count the lines that an error leaves unwritten as
-        dropped.
-        """
+    def _write_batch(self) -> bool:
+        """Write one batch from the head of the queue. Return False after an error; the rest stays queued."""
         batch = list(islice(self._queue, _BATCH_LINES))  # still in the queue, to count towards its limit
         watch = HangWatch(self._record_result)
 
@@ -153,18 +182,16 @@ class LogWriter:
             return self._abandoned
 
         with watch if self._is_on_disk else nullcontext():
-            taken, error = self._put(batch, is_stopped)
-        for _ in range(taken):
+            written, error = self._thread.call(lambda: self._destination.put(batch, is_stopped))
+        self._written += written
+        for _ in range(written):
             self._queue.popleft()
-        if self._abandoned:
-            self._discard(len(self._queue))
-            return
-        if error is not None:
-            # The next event or retry reports these drops. A report now would loop on a full disk.
-            self._discard(len(batch) - taken)
-        else:
+        self._on_written()
+        if error is None:
             self._report_drops()
-        self._record_result(error)
+        if not self._abandoned:
+            self._record_result(error)
+        return error is None
 
     def _record_result(self, error: OSError | None) -> None:
         before = self._failure
@@ -172,26 +199,10 @@ class LogWriter:
         if (before and before.args) != (error and error.args):
             self._on_failure_change(error)
 
-    def _put(self, batch: Sequence[bytes | int], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
-        """Write queue items in the thread; return how many were taken, and any error."""
-        lines = [item if isinstance(item, bytes) else self._render_drop_report(item) for item in batch]
-        result = self._thread.call(lambda: self._destination.put(lines, stopped))
-        self._on_written()
-        return result
-
     def _report_drops(self) -> None:
         """Queue a report of the lines dropped since the last report, if there are any."""
         if self._unreported and self.render_dropped is not None:
-            self._queue.append(self._unreported)
+            report = _DropReport(self._line_format(self.render_dropped(self._unreported)))
+            report.lost = self._unreported
+            self._queue.append(report)
             self._unreported = 0
-
-    def _render_drop_report(self, dropped: int) -> bytes:
-        assert self.render_dropped is not None, "a report is queued only when it can be rendered"
-        return self._line_format(self.render_dropped(dropped))
-
-    def _discard(self, count: int) -> None:
-        """Drop the first `count` queue items. The count in a dropped report carries over to the next one."""
-        for _ in range(count):
-            item = self._queue.popleft()
-            self.dropped += isinstance(item, bytes)
-            self._unreported += 1 if isinstance(item, bytes) else item

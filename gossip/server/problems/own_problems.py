@@ -355,10 +355,7 @@ def describe_faults(
         reason = remedies.find_disk_reason(why)
         if is_local_sink(sink):
             action = remedies.DISK_REMEDIES.get(reason, "free disk space or log elsewhere")
-            consequence = (
-                "wait in memory, up to log.buffer_max_events" if reason == remedies.DISK_HUNG else "are lost"
-            )
-            remedy = f"{action}; until then events {consequence}"
+            remedy = f"{action}; until then events wait in memory, up to log.buffer_max_events"
         yield Problem(
             "log_sink", "error", sink, f"{sink} is not accepting events", why, remedy, reason=reason
         )

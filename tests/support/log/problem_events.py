@@ -67,6 +67,7 @@ MOMENTARY_EVENTS: Final[Mapping[str, str]] = {
     "offset_damaged": "the node sends the spool again",
     "own_entry_refuted": "the node has corrected the entry",
     "own_key_made": "the node continues with its new key",
+    "process_paused": "the process runs again",
     "program_gone": "the node exits",
     "pull_failed": "one request failed; a peer that keeps failing is `member_dead` or `seed_failing`",
     "hook_state_damaged": "the next snapshot replaces it",

@@ -10,6 +10,7 @@ from typing import Any
 from gevent import ssl
 from gevent.pool import Pool
 
+from gossip.server.log.ship.relp_frames import FrameParser, encode_frame
 from gossip.server.log.ship.shipper import ShipperView
 from tests.support.log.collectors import ShippingLog, event_numbers
 from tests.support.processes import HOST
@@ -30,7 +31,7 @@ class Collector:
         self.server.start()
 
     def url(self, scheme: str = "tcp", confirm_s: float = CONFIRM_S) -> str:
-        framing = "" if scheme == "tcp" else "&framing=newline"
+        framing = "&framing=newline" if scheme == "syslog+tls" else ""
         return f"{scheme}://{HOST}:{self.server.server_port}?confirm_s={confirm_s}{framing}"
 
     def store(self, sock: Any) -> None:
@@ -44,6 +45,31 @@ class Collector:
     def _handle(self, sock: Any, _: object) -> None:
         with suppress(OSError):
             self.handle(sock)
+
+
+class RelpCollector(Collector):
+    """Answers each message with `answer(frame)`. Like librelp, it closes after a gap in the numbers."""
+
+    def __init__(self):
+        super().__init__()
+        self.address = f"relp://{HOST}:{self.server.server_port}"
+        self.answer = self.acknowledge
+        self.handle = self.serve
+
+    def acknowledge(self, frame):
+        self.lines.append(frame.data + b"\n")
+        return encode_frame(frame.number, b"rsp", b"200 OK")
+
+    def serve(self, sock):
+        parser = FrameParser()
+        number = 0
+        while received := sock.recv(65_536):
+            for frame in parser.feed(received):
+                number += 1
+                if frame.number != number or frame.command == b"close":
+                    return
+                is_open = frame.command == b"open"
+                sock.sendall(encode_frame(number, b"rsp", b"200 OK\n") if is_open else self.answer(frame))
 
 
 def view(log: ShippingLog) -> ShipperView:

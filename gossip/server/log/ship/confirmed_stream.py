@@ -19,8 +19,8 @@ load balancer hides it.
 
 A reset fails step 2, unless the collector is known to end every TLS connection so (see `reset_survey`).
 
-These rules are frozen. No rule can tell a collector that has read from a proxy that has, and each new one has
-broken another setup. A user who needs more should use a protocol with acknowledgements: RELP or HTTP.
+No rule can tell a collector that has read from a proxy that has. A user who needs more should use a protocol
+with acknowledgements: RELP or HTTP.
 """
 
 from __future__ import annotations

@@ -139,6 +139,7 @@ class Shipper:
         self._offset_path = offset_path(spool.directory, sink)
         self._refused_path = spool.directory / f"{sink.key}{REFUSED_SUFFIX}"
         found = load_offset(self._offset_path)
+        self._has_offset = found is not None
         self._is_offset_damaged = found is None and self._offset_path.exists()
         if self._is_offset_damaged:
             with suppress(OSError):
@@ -178,7 +179,13 @@ class Shipper:
         if self._is_offset_damaged:
             emit(daemon_events.OffsetDamaged(self._name, str(self._offset_path)))
         self._log_spool_damage()
-        self.greenlet = Greenlet.spawn(self._run)
+        self.greenlet = Greenlet.spawn(self._save_start_and_run)
+
+    def _save_start_and_run(self) -> None:
+        # Without a saved position, a restart could not count what the spool drops before the first delivery.
+        if not self._has_offset:
+            self._advance_to(self.position)
+        self._run()
 
     @property
     def is_retrying(self) -> bool:
@@ -291,8 +298,13 @@ class Shipper:
             missed = max(0, start.line - self.position.line)  # negative if a segment was damaged
             self._dropped += missed
             if missed:
-                self._emit(daemon_events.SpoolDropped(self._name, missed))
+                self.report_drops(missed)
             self._advance_to(start)
+
+    def report_drops(self, count: int) -> None:
+        """Log the sink's total of dropped events, if there are any. `count` of them are new."""
+        if self._dropped:
+            self._emit(daemon_events.SpoolDropped(self._name, count, self._dropped))
 
     def _log_spool_damage(self) -> None:
         """Log the SpoolDamaged events that the spool has queued."""

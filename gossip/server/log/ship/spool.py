@@ -8,6 +8,8 @@ to the segments, each sink has an offset file with its position and a dead-lette
 - A written line survives `kill -9`. It survives a power cut once it is synced, which happens when its segment
   is complete or the spool is closed.
 - A killed process or a full disk can leave a partial line after `end`. It is never read, and is overwritten.
+- A full spool deletes its oldest segment, but appends that segment's `events_dropped` lines again. They have
+  the only count of the events that never reached the spool.
 """
 
 from __future__ import annotations
@@ -30,6 +32,7 @@ import msgspec
 from gossip.common.config.data_dir import (
     FileLock,
     find_abandoned_spools,
+    is_same_file,
     quarantine_file,
     translate_directory_errors,
 )
@@ -38,7 +41,7 @@ from gossip.common.util.exhaustion import exhausted_resource
 from gossip.core.text import describe_error
 from gossip.core.wire.address import Address
 from gossip.server.log.daemon_events import SpoolDamaged
-from gossip.server.log.destinations import Destination, is_same_file
+from gossip.server.log.destinations import Destination
 from gossip.server.log.writer import LogOpenError
 
 _SEGMENTS: Final = 16  # in a full spool; to make room, the whole oldest one is deleted
@@ -46,6 +49,8 @@ _SEGMENT_MIN_BYTES = 64 * 1024
 _SEGMENT_MAX_BYTES = 8 * 1024 * 1024
 _SEGMENT_NAME: Final = re.compile(r"events-(\d{18})-(\d{15})\.jsonl", re.ASCII)
 _READ_BYTES: Final = 1024 * 1024
+_DROP_REPORT: Final = re.compile(rb'\{"ts":"[^"]*","level":"warning","event":"events_dropped".*\n')
+_RESCUED_MAX: Final = 50  # per segment, or a long overload could fill the spool with reports
 _LOCK_POLL_S: Final = 0.1
 _IN_USE: Final = "another process ships from it; stop that process or choose another directory"
 
@@ -77,6 +82,7 @@ class Spool(Destination):
         self._segment_bytes = min(_SEGMENT_MAX_BYTES, max_bytes // _SEGMENTS)
         self._fd = -1
         self._last_write_failed = False
+        self._rescued: list[bytes] = []  # reports from deleted segments that are not appended yet
         self.segment_starts: tuple[SpoolPosition, ...] = ()
         self.end = SpoolPosition(0, 0)
         self.readers: Callable[[], Iterable[SpoolPosition]] = lambda: self.segment_starts[
@@ -85,7 +91,7 @@ class Spool(Destination):
         self.damaged = deque[SpoolDamaged]()  # waiting to be logged by a shipper
         with translate_directory_errors("log.spool_dir", str(directory), _IN_USE, LogOpenError):
             self.directory = Path(directory).expanduser()
-            self._lock, self._lock_status = self._wait_for_lock(lock_wait_s)
+            self._lock = self._wait_for_lock(lock_wait_s)
             try:
                 self._recover()
             except OSError:
@@ -97,23 +103,13 @@ class Spool(Destination):
         """Unlock the directory. Call this after the last read."""
         self._lock.release()
 
-    def _wait_for_lock(self, wait_s: float) -> tuple[FileLock, os.stat_result]:
+    def _wait_for_lock(self, wait_s: float) -> FileLock:
         deadline = time.monotonic() + wait_s
         while time.monotonic() < deadline:
             with suppress(BlockingIOError):
-                return self._take_lock()
+                return FileLock(self.directory / "lock")
             gevent.sleep(_LOCK_POLL_S)
-        return self._take_lock()
-
-    def _take_lock(self) -> tuple[FileLock, os.stat_result]:
-        """Create the directory if necessary; return its lock and the lock file's status. Raises OSError."""
-        path = self.directory / "lock"
-        try:
-            return FileLock(path), path.stat()
-        except FileExistsError:
-            raise NotADirectoryError(errno.ENOTDIR, "it is not a directory") from None
-        except BlockingIOError as error:
-            raise BlockingIOError(error.errno, _IN_USE) from None
+        return FileLock(self.directory / "lock")
 
     def quarantine(self, path: Path, error: OSError) -> None:
         """Rename a file that failed with `error`, and queue a SpoolDamaged event.
@@ -133,11 +129,20 @@ class Spool(Destination):
 
     def put(self, lines: Sequence[bytes], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
         """Append lines and delete unneeded segments; return how many lines were written, and any error."""
+        try:
+            self._make_room()
+        except OSError as failure:
+            self._last_write_failed = True
+            return 0, failure
+        count, error = self._append(self._rescued)
+        del self._rescued[:count]
+        return (0, error) if error else self._append(lines)
+
+    def _append(self, lines: Sequence[bytes]) -> tuple[int, OSError | None]:
         data = b"".join(lines)
         done = 0
         error = None
         try:
-            self._make_room()
             while done < len(data):
                 at = self.end.byte - self.segment_starts[-1].byte + done
                 done += os.pwrite(self._fd, data[done:], at)
@@ -163,10 +168,7 @@ class Spool(Destination):
         After a failed write (a full disk), a fully read segment is deleted even if it is small. A segment
         that was removed or replaced is not written to again, and a removed directory is created again.
         """
-        if not is_same_file(self._lock_status, self.directory / "lock"):
-            former = self._lock
-            self._lock, self._lock_status = self._take_lock()
-            former.release()
+        self._lock.renew()
         size = self.end.byte - self.segment_starts[-1].byte
         is_read = size > 0 and min(self.readers(), default=self.end).byte >= self.end.byte
         is_done = is_read and (self._last_write_failed or size >= _SEGMENT_MIN_BYTES)
@@ -178,6 +180,10 @@ class Spool(Destination):
         read_up_to = min(self.readers(), default=self.end).byte
         for start, following in pairwise(self.segment_starts):
             if following.byte <= read_up_to or self.end.byte - start.byte > self._max_bytes:
+                if following.byte > read_up_to:
+                    with suppress(OSError):
+                        reports = _DROP_REPORT.findall(self._segment_path(start).read_bytes())
+                        self._rescued += reports[-_RESCUED_MAX:]
                 self.segment_starts = tuple(other for other in self.segment_starts if other != start)
                 self._segment_path(start).unlink(missing_ok=True)
 
@@ -374,8 +380,9 @@ def remove_stale_offsets(directory: Path, keys: Iterable[str]) -> None:
     for path in {*directory.glob(f"*{OFFSET_SUFFIX}")} - {
         directory / f"{key}{OFFSET_SUFFIX}" for key in keys
     }:
-        with suppress(OSError):
-            path.unlink()
+        if load_offset(path) is not None:  # in a shared directory, the file may be another program's
+            with suppress(OSError):
+                path.unlink()
 
 
 # The events that a sink refused.
@@ -416,8 +423,7 @@ def adopt_former_spools(directory: Path, own: Address, max_bytes: int, sinks: Se
             elif _copy_unsent(former_spool, directory, max_bytes, sinks):
                 with suppress(OSError):  # the disk is full: the next start tries again
                     for path in former.glob(f"*{REFUSED_SUFFIX}*"):
-                        with path.open("rb") as refused, (directory / path.name).open("ab") as file:
-                            shutil.copyfileobj(refused, file)
+                        _write_file(directory / path.name, path.read_bytes(), at_end=True)
                     shutil.rmtree(former)
         finally:
             former_spool.close()

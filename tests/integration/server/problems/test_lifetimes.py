@@ -125,21 +125,21 @@ def test_a_loss_of_events_is_listed_until_it_has_stopped(monkeypatch):
     clock = SimpleNamespace(now=0.0, monotonic=lambda: clock.now)
     monkeypatch.setattr(log_status, "time", clock)
     views = [ShipperView("tcp://log", 0, 0, 0.0, 0, 0, dropped=7, refused=0)]  # 7 from before a restart
-    router = SimpleNamespace(dropped=0, shipper_views=lambda: views)
-    failing = {}
-    watch = LogLossWatch(router, failing)
+    router = SimpleNamespace(dropped_as_slow=0, dropped_while_failing=0, shipper_views=lambda: views)
+    watch = LogLossWatch(router)
     assert not [*watch.list_problems()]
 
-    router.dropped += 1
+    router.dropped_as_slow += 1
     views[0] = replace(views[0], dropped=8, refused=1, save_error="I/O error")
     details = [each.detail or each.kind for each in watch.list_problems()]
     assert details == ["it is too slow", "the spool is full", "the collector rejects them", "I/O error"]
 
     clock.now += 60
     views[0] = replace(views[0], save_error="")
-    router.dropped += 1
-    failing["file:/var/log/gossipd.log"] = "No space left"  # which is listed as `log_sink`
     assert not [*watch.list_problems()]
+
+    router.dropped_while_failing += 1
+    assert [each.detail for each in watch.list_problems()] == ["writes failed until the buffer was full"]
 
 
 def test_an_exhausted_listener_is_a_problem_and_is_logged_once(start: StartDaemon):

@@ -33,14 +33,14 @@ def test_alternating_causes_are_limited_and_the_log_ends_with_the_latest(monkeyp
     assert logged[5:] == new_outage
 
 
-def test_a_file_reports_each_change_of_its_error():
+def test_a_file_reports_each_change_of_its_error(monkeypatch):
+    monkeypatch.setattr("gossip.server.log.writer._RETRY_S", 0.01)
+    results = [(0, OSError(code, os.strerror(code))) for code in (errno.ENOSPC, errno.ENOSPC, errno.EROFS)]
+    results.append((1, None))
     errors = []
-    file = SimpleNamespace(close=lambda: None)
-    writer = LogWriter(file, 10)
-    writer.watch_failures(lambda error: errors.append(error.errno))
-    for code in (errno.ENOSPC, errno.ENOSPC, errno.EROFS):
-        file.put = lambda lines, stopped, code=code: (0, OSError(code, os.strerror(code)))
-        writer.write(b"{}\n")
-        writer.wait_until_written(30)
+    writer = LogWriter(SimpleNamespace(put=lambda *_: results.pop(0), close=lambda: None, written=0), 10)
+    writer.watch_failures(lambda error: errors.append(error and error.errno))
+    writer.write(b"{}\n")
+    wait_until(lambda: None in errors, "the recovery")
     writer.close(30)
-    assert errors == [errno.ENOSPC, errno.EROFS]
+    assert errors == [errno.ENOSPC, errno.EROFS, None]

@@ -49,7 +49,7 @@ def test_rotates_by_size_and_keeps_the_configured_number_of_files(tmp_path: Path
     per_file = 4096 // SIZE
     assert file.put(lines(0, 5 * per_file), never)[0] == 5 * per_file
     file.close()
-    assert sorted(one.name for one in tmp_path.iterdir()) == ["log", "log.1", "log.2"]
+    assert sorted(one.name for one in tmp_path.glob("log*")) == ["log", "log.1", "log.2"]
     found = [event_numbers((tmp_path / name).read_bytes().splitlines()) for name in ("log.2", "log.1", "log")]
     assert [len(part) for part in found] == [per_file] * 3
     assert [number for part in found for number in part] == list(range(2 * per_file, 5 * per_file))
@@ -96,7 +96,7 @@ def test_setting_the_clock_back_does_not_postpone_rotation_for_years(tmp_path: P
 
 def test_without_an_age_limit_rotates_by_size_only(tmp_path: Path) -> None:
     clock = Clock()
-    file = LogFile(str(tmp_path / "log"), LogSettings(rotate_max_age_s=0), clock)
+    file = LogFile(str(tmp_path / "log"), LogSettings(), clock)
     file.put(lines(0, 1), never)
     clock.now += 1e9
     file.put(lines(1, 2), never)
@@ -165,7 +165,7 @@ def test_a_failed_rename_or_open_only_drops_events(tmp_path: Path) -> None:
 
 def test_a_file_that_may_not_be_moved_grows_and_no_event_is_lost(tmp_path: Path) -> None:
     path = tmp_path / "log"
-    in_the_way = tmp_path / "log.1" / "x"  # a file cannot replace a directory
+    in_the_way = tmp_path / ".log.rotated" / "x"  # a file cannot replace a directory
     in_the_way.parent.mkdir()
     in_the_way.touch()
     file = LogFile(str(path), LogSettings(rotate_max_bytes=4096, rotate_keep=1))

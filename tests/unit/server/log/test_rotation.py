@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import shutil
 import struct
 import sys
 from contextlib import closing
@@ -44,7 +45,7 @@ def rotate(path: Path) -> os.stat_result:
 
 
 def read_files(directory: Path) -> dict[str, bytes]:
-    return {each.name: each.read_bytes() for each in directory.iterdir()}
+    return {each.name: each.read_bytes() for each in directory.iterdir() if each.name != ".log.rotated"}
 
 
 @pytest.mark.root
@@ -61,13 +62,72 @@ def test_mode_owner_and_group_are_kept(path: Path, mode: int, name: str) -> None
 
 
 @pytest.mark.root
-def test_a_refused_chown_opens_the_log_to_no_other_group(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_group_that_the_node_cannot_assign_keeps_its_access_and_no_other_gains_any(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if os.geteuid() != 0 or sys.platform != "linux":
+        pytest.skip("needs root")
     path.chmod(0o640)
-    is_root = os.geteuid() == 0
-    if is_root:
-        os.chown(path, STRANGER, STRANGER)
+    os.chown(path, 0, STRANGER)
     monkeypatch.setattr(os, "fchown", Mock(side_effect=PermissionError))
-    assert rotate(path).st_mode & 0o777 == (0o600 if is_root else 0o640)
+    # (tag, rights, id) for user::rw-, group::---, group:STRANGER:r--, mask::r-- and other::---
+    entries = [(1, 6, -1), (4, 0, -1), (8, 4, STRANGER), (16, 4, -1), (32, 0, -1)]
+    for _ in range(2):
+        path.write_bytes(FULL)
+        assert rotate(path).st_mode & 0o777 == 0o640
+        assert [*struct.iter_unpack("<HHi", os.getxattr(path, "system.posix_acl_access")[4:])] == entries
+
+
+@pytest.mark.parametrize("umask", [0, 0o022, 0o077])
+def test_a_new_log_has_mode_0640_and_an_existing_one_keeps_its_mode(path: Path, umask: int) -> None:
+    path.chmod(0o604)
+    previous = os.umask(umask)
+    try:
+        append_line(path)
+        append_line(path.with_name("new"))
+    finally:
+        os.umask(previous)
+    modes = {each.name: each.stat().st_mode & 0o777 for each in path.parent.iterdir()}
+    assert modes == {"new": 0o640, "log": 0o604, "log.1": 0o604, ".log.rotated": 0o600}
+
+
+def fill_and_rotate(path: Path, number: int) -> None:
+    """Make the line `number` the newest archive, in a process of its own that keeps two."""
+    path.write_bytes(b"%d\n" % number + FULL)
+    with closing(LogFile(path, LogSettings(rotate_max_bytes=4096, rotate_keep=2))) as file:
+        file.put([b"new\n"], never)
+
+
+def read_archives(path: Path) -> list[bytes]:
+    """Return the first line of each archive, newest first."""
+    archives = sorted(path.parent.glob("log.*"), key=lambda each: int(each.suffix[1:]))
+    return [each.read_bytes().split()[0] for each in archives]
+
+
+def test_rotation_deletes_only_its_own_archives_and_keeps_the_order(path: Path) -> None:
+    for month in (1, 2, 3):
+        path.with_name(f"log.{month}").write_text(f"month-{month}\n")
+    for number in range(5):
+        fill_and_rotate(path, number)
+    assert read_archives(path) == [b"4", b"3", b"month-1", b"month-2", b"month-3"]
+
+
+@pytest.mark.parametrize("make_archive", [os.rename, shutil.copy])
+def test_an_archive_that_logrotate_makes_between_two_rotations_stays(path: Path, make_archive) -> None:
+    fill_and_rotate(path, 0)
+    os.rename(f"{path}.1", f"{path}.2")
+    make_archive(path, f"{path}.1")
+    for number in range(1, 5):
+        fill_and_rotate(path, number)
+    assert read_archives(path) == [b"4", b"3", b"new"]
+
+
+def test_a_file_that_reuses_the_inode_of_an_own_archive_stays(path: Path) -> None:
+    fill_and_rotate(path, 0)
+    path.with_name("log.1").write_text("notes\n")
+    for number in range(1, 4):
+        fill_and_rotate(path, number)
+    assert read_archives(path) == [b"3", b"2", b"notes"]
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
@@ -104,7 +164,9 @@ def test_logrotate_decides_the_mode_only_if_it_creates_the_file(
         (None, ["log.rotate_max_age_s=7d", "log.sinks=stdout,file:/dev/stderr"], True),
         (None, ["log.rotate_max_age_s=7d", "log.sinks=file:agent.jsonl"], False),
         (None, ["log.rotate_max_bytes=4096", "log.sinks=stdout,file:agent.jsonl?level=error"], False),
+        (None, ["log.rotate_max_bytes=64 MiB", "log.rotate_max_age_s=0", "log.rotate_keep=5"], True),
         pytest.param(str(REFERENCE_FILE), [], False, id="reference"),
+        pytest.param(str(REFERENCE_FILE), ["log.rotate_max_age_s=7d"], False, id="reference of 0.16.0"),
         pytest.param(str(REFERENCE_FILE), ["log.rotate_max_bytes=4096"], True, id="edited reference"),
     ],
 )

@@ -11,7 +11,6 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
@@ -101,19 +100,27 @@ def test_a_stalled_reader_drops_events_but_never_blocks(pipe: tuple[int, int]) -
     for number in range(1000):
         log.emit(counted(number, 100))
         gevent.sleep(0)  # the writer gets its turns, and is stuck after 4,096 bytes
-    begun = time.monotonic()
-    writer.close(0.2)
-    assert time.monotonic() - begun < 30
-    assert writer.dropped > 800
+    lost = writer.close(0.2)
+    assert lost == writer.dropped > 800
     log.emit(counted(1000))  # too late: dropped, without an error
 
     reader = Reader(pipe[0])  # the process lives on, and somebody reads after all
     writer.greenlet.join(WAIT_TIMEOUT_S)
-    *events, report = reader.lines()
-    numbers = [int(str(event["path"])) for event in events]
+    numbers = [int(str(line["path"])) for line in reader.lines() if "path" in line]
     assert numbers == sorted(numbers)
-    assert (report["event"], report["level"], report["node"]) == ("events_dropped", "warning", "n")
-    assert report["count"] == writer.dropped == 1001 - len(numbers)
+    assert 1000 <= lost + len(numbers) < 1020, "the write that was stuck may still succeed"
+
+
+def test_a_stop_counts_only_the_unwritten_part_of_a_batch(pipe: tuple[int, int]) -> None:
+    destination = DescriptorDestination(pipe[1])
+    writer = LogWriter(destination, 1000)
+    for number in range(500):
+        writer.write(b'{"number":"%050d"}\n' % number)
+    wait_until(lambda: destination.written, "a full pipe")
+    assert writer.close(0) == 500 - 4096 // 64
+    reader = Reader(pipe[0])
+    writer.greenlet.join(WAIT_TIMEOUT_S)
+    assert reader.lines()
 
 
 def test_drops_are_reported_once_there_is_room(pipe: tuple[int, int]) -> None:
@@ -181,9 +188,9 @@ def test_a_named_pipe_recovers_with_its_reader_although_no_event_follows(
     reader = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
     wait_until(lambda: failures[-1] is None, "the recovery")
     writer.close(WAIT_TIMEOUT_S)
-    report = json.loads(os.read(reader, 4096))
+    event = json.loads(os.read(reader, 4096))
     os.close(reader)
-    assert (report["event"], report["count"]) == ("events_dropped", 1)
+    assert (event["path"], writer.dropped) == ("0", 0)
 
 
 def test_an_event_of_several_lines_counts_once(pipe: tuple[int, int]) -> None:
@@ -193,18 +200,20 @@ def test_an_event_of_several_lines_counts_once(pipe: tuple[int, int]) -> None:
     assert os.read(pipe[0], 100) == b"a\n b\nc\n"
 
 
-def test_a_full_disk_only_drops_events() -> None:
+def test_a_stop_on_a_full_disk_counts_the_waiting_events() -> None:
     writer = LogWriter(os.open("/dev/full", os.O_WRONLY), 100)
     log = EventLog(writer, "debug").bind("n")
     for _ in range(3):
         log.emit(counted(0))
-    writer.close(WAIT_TIMEOUT_S)
-    assert writer.dropped == 3 and writer.greenlet.successful()
+    assert writer.close(WAIT_TIMEOUT_S) == writer.dropped == 3 and writer.greenlet.successful()
 
 
-def test_a_line_that_a_full_disk_cut_is_finished_later(tmp_path: Path) -> None:
+@pytest.mark.parametrize("make_room", [None, os.unlink, lambda path: os.truncate(path, 0)])
+def test_a_line_that_a_full_disk_cut_is_whole_later(
+    tmp_path: Path, make_room: Callable[[Path], None] | None
+) -> None:
     path = tmp_path / "log"
-    to = DescriptorDestination(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND))
+    to = LogFile(path)
     lines = [b"%062d\n" % number for number in range(100)]
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (5000, limits[1]))
@@ -213,10 +222,12 @@ def test_a_line_that_a_full_disk_cut_is_finished_later(tmp_path: Path) -> None:
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
     assert error is not None and error.errno == errno.EFBIG
-    assert (taken, path.stat().st_size) == (80, 5000), "the last one lacks 40 bytes"
-    assert to.put(lines[90:], never) == (10, None)
+    assert (taken, path.stat().st_size) == (79, 5000), "the next one lacks 40 bytes"
+    if make_room:
+        make_room(path)
+    assert to.put(lines[79:], never) == (21, None)
     to.close()
-    assert path.read_bytes() == b"".join(lines[:80] + lines[90:])
+    assert path.read_bytes() == b"".join(lines[79:] if make_room else lines)
 
 
 def _written(file: str, events: int, limit: int, stdout: int | None = None) -> None:
@@ -294,9 +305,10 @@ def test_a_stalled_reader_does_not_hold_up_the_end_of_the_process() -> None:
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, cwd=ROOT) as child:
         assert child.wait(60) == 0
         output, errors = child.communicate()
-    assert errors == b"" and output.endswith(b"\n")
+    assert output.endswith(b"\n")
     numbers = [json.loads(line)["round"] for line in output.splitlines()]
     assert numbers == list(range(len(numbers))) and len(numbers) < 10_000
+    assert errors == b"gossipd: events lost for stdout: %d\n" % (10_000 - len(numbers))
 
 
 @pytest.mark.parametrize(("path", "fd"), [("/dev/stdout", 1), ("/dev/stderr", 2)])
@@ -389,28 +401,35 @@ def test_the_thread_ends_after_the_last_call() -> None:
     wait_until(lambda: ran[0] not in sys._current_frames())
 
 
-def test_a_full_disk_and_its_recovery_are_each_reported_once() -> None:
+@pytest.mark.parametrize("code", [errno.ENOSPC, errno.EIO, errno.EDQUOT])
+def test_events_wait_for_a_failing_disk_and_only_the_overflow_is_dropped(
+    code: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("gossip.server.log.writer._RETRY_S", 0.01)
+    failure = OSError(code, os.strerror(code))
+    failures = [failure] * 3
+    stored: list[bytes] = []
+
     class Disk(Destination):
-        failure: OSError | None = OSError(errno.ENOSPC, "No space left on device")
-
         def put(self, lines: Sequence[bytes], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
-            return (0 if self.failure else len(lines)), self.failure
+            if failures:
+                return 0, failures.pop()
+            stored.extend(lines)
+            return len(lines), None
 
-    disk, told = Disk(), list[object]()
-    writer = LogWriter(disk, 100)
+    changes = []
 
-    def write_two() -> None:
-        for _ in range(2):
-            writer.write(b"1\n")
-            gevent.sleep(0.01)
+    def write_more(change: OSError | None) -> None:
+        changes.append(change)
+        for number in range(1, 10) if change else ():
+            writer.write(b"%d\n" % number)
 
+    writer = LogWriter(Disk(), 3)
+    writer.render_dropped = lambda count: b"dropped %d\n" % count
+    writer.watch_failures(write_more)
     writer.write(b"0\n")
-    wait_until(lambda: writer.dropped == 1, "the first loss")
-    writer.watch_failures(told.append)  # the watcher is registered only now
-    write_two()
-    wait_until(lambda: writer.dropped == 3, "more losses")
-    full, disk.failure = disk.failure, None
-    write_two()
-    wait_until(lambda: len(told) > 1, "the end")
-    writer.close(WAIT_TIMEOUT_S)
-    assert told == [full, None]
+    wait_until(lambda: len(stored) == 4, "the recovery")
+    assert writer.close(WAIT_TIMEOUT_S) == 0
+    assert stored == [b"0\n", b"1\n", b"2\n", b"dropped 7\n"]
+    assert changes == [failure, None]
+    assert writer.dropped == writer.dropped_while_failing == 7

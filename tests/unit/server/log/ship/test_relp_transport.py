@@ -10,37 +10,11 @@ import pytest
 from gossip.common.config.sinks import parse_sink
 from gossip.server.log.ship import shipper
 from gossip.server.log.ship.delivery import explain_failure
-from gossip.server.log.ship.relp_frames import FrameParser, encode_frame
+from gossip.server.log.ship.relp_frames import encode_frame
 from gossip.server.log.ship.transports import create_transport
 from tests.support.log.collectors import ShippingLog, shipping_logs
-from tests.support.log.tcp_collector import Collector, view
+from tests.support.log.tcp_collector import RelpCollector, view
 from tests.support.polling import wait_until
-from tests.support.processes import HOST
-
-
-class RelpCollector(Collector):
-    """Answers each message with `answer(frame)`. Like librelp, it closes after a gap in the numbers."""
-
-    def __init__(self):
-        super().__init__()
-        self.address = f"relp://{HOST}:{self.server.server_port}"
-        self.answer = self.acknowledge
-        self.handle = self.serve
-
-    def acknowledge(self, frame):
-        self.lines.append(frame.data + b"\n")
-        return encode_frame(frame.number, b"rsp", b"200 OK")
-
-    def serve(self, sock):
-        parser = FrameParser()
-        number = 0
-        while received := sock.recv(65_536):
-            for frame in parser.feed(received):
-                number += 1
-                if frame.number != number or frame.command == b"close":
-                    return
-                is_open = frame.command == b"open"
-                sock.sendall(encode_frame(number, b"rsp", b"200 OK\n") if is_open else self.answer(frame))
 
 
 def refuse(frame):

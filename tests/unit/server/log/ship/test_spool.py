@@ -312,3 +312,10 @@ def test_writes_fail_while_a_file_or_another_process_has_the_directorys_place(sp
     other.release()
     assert spool.put(numbered_lines(3, 4), never) == (1, None)
     assert read_all(spool) == [3]
+
+
+def test_only_a_real_offset_file_is_removed_as_stale(tmp_path: Path) -> None:
+    save_offset(tmp_path / "former.offset", SinkOffset("tcp://former:1", 0, 0))
+    (tmp_path / "syslog.offset").write_text("1234\n5678\n")  # as logtail writes it
+    remove_stale_offsets(tmp_path, [])
+    assert [path.name for path in tmp_path.iterdir()] == ["syslog.offset"]
