@@ -26,3 +26,8 @@ def to_filesystem_text(text: str) -> str:
     except UnicodeEncodeError:
         return os.fsdecode(text.encode("utf-8", "surrogateescape"))
     return text
+
+
+def open_private(path: str, flags: int) -> int:
+    """An opener for `open` that gives a new file the mode 0600. An existing file keeps its mode."""
+    return os.open(path, flags, 0o600)

@@ -64,7 +64,7 @@ def main(argv: Sequence[str]) -> int:
         earlier = f"{excerpt.earlier:,} earlier events"
         print_note(f"log too large: the replay begins at {begin}; use --until {begin} for the {earlier}")
     data = {"log": log} | ({"begin": excerpt.begin.encode()} if excerpt.begin else {})
-    return standalone.write_or_serve(bundle_page("index", data), args)
+    return standalone.write_or_serve(bundle_page("index", data), args, is_private=True)
 
 
 def _parse_until(text: str) -> str:

@@ -25,7 +25,7 @@ from gevent.event import Event as Flag
 
 from gossip.common.config.loader import ConfigError
 from gossip.common.usage.arguments import bounded_int
-from gossip.common.util.paths import expand_path
+from gossip.common.util.paths import expand_path, open_private
 from gossip.common.util.terminal import print_lines, redirect_to_null
 from gossip.core.settings import HttpSettings
 from gossip.features.http.cross_site import reject_cross_site
@@ -112,12 +112,17 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def write_or_serve(
-    page: bytes, args: argparse.Namespace, others: Mapping[str, Callable[[], bytes]] | None = None
+    page: bytes,
+    args: argparse.Namespace,
+    others: Mapping[str, Callable[[], bytes]] | None = None,
+    *,
+    is_private: bool = False,
 ) -> int:
     """Write `page` to `--html`, or else serve it until SIGINT or SIGTERM. Return the exit status.
 
     When serving, a browser is opened if there is a display. `others` are further pages, reachable as `?NAME`
     and built on each request. Raises ConfigError if the file cannot be written or the port cannot be bound.
+    `is_private` gives a new file the mode 0600, for a page that is made from a cluster's logs.
     """
     if args.html == Path("-"):
         try:
@@ -128,7 +133,8 @@ def write_or_serve(
         return 0
     if args.html is not None:
         try:
-            args.html.write_bytes(page)
+            with open(args.html, "wb", opener=open_private if is_private else None) as file:
+                file.write(page)
         except OSError as error:
             raise ConfigError(f"--html {args.html}: can't be written ({error.strerror})") from None
         size = f"{len(page) / 1e6:.1f} MB" if len(page) > 1e5 else f"{len(page) / 1e3:.0f} kB"

@@ -13,6 +13,7 @@ from pathlib import Path
 import msgspec
 
 from gossip.common.config.loader import ConfigError
+from gossip.common.util.paths import open_private
 from gossip.core.events import Event, to_json_fields
 from gossip.core.wire.address import Address
 from gossip.lab.sim.clock import EPOCH
@@ -88,7 +89,7 @@ class Recorder:
 def record_scenario(path: Path, scenario: Scenario, on_progress: ProgressCallback) -> RunResult:
     """Run a scenario while writing its log to `path`. Raise ConfigError if the file cannot be written."""
     try:
-        with path.open("wb") as file:
+        with open(path, "wb", opener=open_private) as file:
             return run_scenario(scenario, on_progress, lambda world: Recorder(world, file.write))
     except OSError as error:
         raise ConfigError(f"--record {path}: can't be written ({error.strerror})") from None

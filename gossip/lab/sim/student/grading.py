@@ -16,6 +16,7 @@ from statistics import mean
 from typing import Any, NamedTuple
 
 from gossip.common.config.loader import ConfigError
+from gossip.common.util.paths import open_private
 from gossip.core import events as ev
 from gossip.core.text import printable
 from gossip.core.wire.address import DEFAULT_PORT, Address
@@ -226,7 +227,7 @@ def grade_program(
 
     try:
         with (
-            recording.open("wb") if recording else nullcontext() as file,
+            open(recording, "wb", opener=open_private) if recording else nullcontext() as file,
             closing(StudentProgram(path, scenario.seed, note_printed)) as program,
         ):
             violation = run_scenario(scenario, on_progress, on_setup).violation
