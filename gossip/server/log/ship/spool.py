@@ -82,7 +82,6 @@ class Spool(Destination):
         self._segment_bytes = min(_SEGMENT_MAX_BYTES, max_bytes // _SEGMENTS)
         self._fd = -1
         self._last_write_failed = False
-        self._rescued: list[bytes] = []  # reports from deleted segments that are not appended yet
         self.segment_starts: tuple[SpoolPosition, ...] = ()
         self.end = SpoolPosition(0, 0)
         self.readers: Callable[[], Iterable[SpoolPosition]] = lambda: self.segment_starts[
@@ -134,9 +133,7 @@ class Spool(Destination):
         except OSError as failure:
             self._last_write_failed = True
             return 0, failure
-        count, error = self._append(self._rescued)
-        del self._rescued[:count]
-        return (0, error) if error else self._append(lines)
+        return self._append(lines)
 
     def _append(self, lines: Sequence[bytes]) -> tuple[int, OSError | None]:
         data = b"".join(lines)
@@ -181,11 +178,18 @@ class Spool(Destination):
         for start, following in pairwise(self.segment_starts):
             if following.byte <= read_up_to or self.end.byte - start.byte > self._max_bytes:
                 if following.byte > read_up_to:
-                    with suppress(OSError):
-                        reports = _DROP_REPORT.findall(self._segment_path(start).read_bytes())
-                        self._rescued += reports[-_RESCUED_MAX:]
+                    self._rescue_reports(start)
                 self.segment_starts = tuple(other for other in self.segment_starts if other != start)
                 self._segment_path(start).unlink(missing_ok=True)
+
+    def _rescue_reports(self, start: SpoolPosition) -> None:
+        """Append the `events_dropped` lines of a segment that is about to be deleted. Raises OSError."""
+        reports = []
+        with suppress(OSError):  # a lost segment must not stop the spool
+            reports = _DROP_REPORT.findall(self._segment_path(start).read_bytes())
+        _, error = self._append(reports[-_RESCUED_MAX:])
+        if error is not None:
+            raise error
 
     def _open_segment(self, start: SpoolPosition) -> None:
         """Open or create the segment that begins at `start`, make it current, and set `end` to `start`."""
