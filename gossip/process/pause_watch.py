@@ -29,6 +29,7 @@ class PauseWatch:
         self._timer.start(self.tick)
 
     def tick(self) -> None:
+        """Measure the time since the previous call. This runs in the hub."""
         now = self._clock()
         gap_s = now - self._ticked_at
         self._ticked_at = now

@@ -56,7 +56,8 @@ MODULES = {
     "gossip.features": "systemd",
     "gossip.features.shell": "local",
     "gossip.process": """
-        address_choice address_watch banner hangup log_reload log_status network_wait parent run wiring
+        address_choice address_watch banner hangup log_reload log_status network_wait parent pause_watch
+        run wiring
     """,
     "gossip.server": """
         api check_config check_state_files daemon feature_set reload reload_steps requirements restart_rules
@@ -70,7 +71,8 @@ MODULES = {
     "gossip.server.control": ANY_MODULE,
     "gossip.server.driver": ANY_MODULE,
     "gossip.server.log": """
-        catalogue cause_log daemon_events destinations hang_watch local_format logger queued_stream rotation
+        catalogue cause_log daemon_events destinations hang_watch local_format logger loss_record
+        queued_stream repeats rotation
         router sink_levels worker_thread writer
     """,
     "gossip.server.log.ship": "event_header",

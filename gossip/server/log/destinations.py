@@ -29,7 +29,7 @@ from gossip.server.log.ship.event_header import parse_event_header, parse_timest
 class Destination(Protocol):
     """Where a LogWriter writes. `put` and `close` run in the writer's thread and may block."""
 
-    written = 0  # lines so far, if the destination counts them. This shows how far a stalled `put` has got.
+    written: int = 0  # lines so far, if they are counted. This shows how far a stalled `put` has got.
 
     def put(self, lines: Sequence[bytes], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
         """Write lines until done, an error, or `stopped()`; return how many are complete, and any error.

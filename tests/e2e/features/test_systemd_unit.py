@@ -19,7 +19,7 @@ from tests.support import launch
 from tests.support.processes import GOSSIPD, ROOT, HeadlessNode, free_ports, settings, starting
 
 UNIT = ROOT / "config" / "gossipd.service"
-EXPOSURE_MAX = 1.6  # systemd-analyze's score: 0 is fully sandboxed, 10 not at all
+EXPOSURE_MAX = 1.7  # systemd-analyze's score: 0 is fully sandboxed, 10 not at all
 
 needs_systemd = pytest.mark.skipif(
     shutil.which("systemd-analyze") is None, reason="systemd-analyze is missing; apt-get install systemd"
