@@ -108,6 +108,8 @@ class SnapshotStore:
             raise SnapshotStoreError(f"{other.path}: cannot be renamed ({error.strerror})") from None
         with suppress(OSError):  # not synced: if a power cut undoes the rename, the next start repeats it
             other.path.with_suffix(".lock").unlink()
+        with suppress(OSError):  # the log's record of lost events moves with the node
+            os.replace(other.path.with_suffix(".dropped"), self.path.with_suffix(".dropped"))
 
     def save(self, snapshot: Snapshot, on_progress: Callable[[], None] = lambda: None) -> None:
         """Write the snapshot atomically and durably, or raise OSError. This blocks; use a thread.

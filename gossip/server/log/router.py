@@ -264,7 +264,7 @@ class LogRouter:
         self._start_shippers()
         losses = take_losses(loss_record) if loss_record else {}
         for writer in self._writers:
-            writer.report_earlier_drops(losses.get(writer.name, 0))
+            writer.report_earlier_drops(losses.get(_name_in_losses(writer), 0))
         for shipper in self._shippers:
             if losses:  # even for 0, because the latest report with the total may be among the lost lines
                 shipper.report_drops(losses.get(shipper.view().name, 0))
@@ -326,8 +326,13 @@ def _close_writers(writers: Sequence[LogWriter], timeout_s: float) -> Counter[st
     losses = Counter[str]()
     for writer, greenlet in zip(writers, closing, strict=True):
         if lost := greenlet.get():
-            losses[writer.name] += lost
+            losses[_name_in_losses(writer)] += lost
     return losses
+
+
+def _name_in_losses(writer: LogWriter) -> str:
+    """Return a name that lasts until the next start. A spool's directory changes with the node's address."""
+    return "the spool" if writer.name.endswith(".spool") else writer.name
 
 
 def _print_losses(losses: Mapping[str, int]) -> None:

@@ -246,8 +246,9 @@ def _asked(node: Node, line: str) -> dict[str, Any]:
 @contextlib.contextmanager
 def _without_folder(data: Path) -> Iterator[str]:
     data.rename(data.with_name("elsewhere"))
-    yield "No such file or directory"
-    data.with_name("elsewhere").rename(data)
+    data.touch()  # or the node would create the directory again
+    yield "it is not a directory"
+    data.unlink()
 
 
 @contextlib.contextmanager
