@@ -174,7 +174,9 @@ class _Claimant:
         if self._settings.log.spool_dir:
             _set_spool_aside(Path(self._settings.log.spool_dir).expanduser())
         spools = find_abandoned_spools(original.directory, self._store.address)
-        beside = [original.path.with_suffix(suffix) for suffix in (".spool", ".boot", ".tmp", *SUFFIXES)]
+        beside = [
+            original.path.with_suffix(suffix) for suffix in (".spool", ".boot", ".dropped", ".tmp", *SUFFIXES)
+        ]
         moved_to = set_files_aside(original.directory, [*spools, *beside, original.path])
         if original is not self._store:
             original.path.with_suffix(".lock").unlink(missing_ok=True)

@@ -101,4 +101,5 @@ class BootMarker:
             return
         if self._path.is_file() and self._path.stat().st_size > _MARKER_MAX_BYTES:
             quarantine_file(self._path)  # no node wrote this, so somebody may still need it
+        self._path.touch(0o600)
         self._path.write_bytes(text)

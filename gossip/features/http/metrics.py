@@ -412,7 +412,9 @@ class StateMetrics(Struct, frozen=True, eq=False):
             gevent.get_hub().loop.activecnt,
         )
         dropped = self.lines_dropped()
-        yield _counter("log_lines_dropped", "Log lines lost because their destination was too slow.", dropped)
+        yield _counter(
+            "log_lines_dropped", "Log lines lost because their destination was slow or failing.", dropped
+        )
 
     def _shipper_metrics(self) -> Iterator[Metric]:
         """Yield each metric in `_SHIPPER_METRICS`, with one series per log shipper."""

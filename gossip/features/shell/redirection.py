@@ -88,7 +88,7 @@ def _write_file(path: str, mode: int, data: bytes, is_abandoned: Callable[[], bo
     """In a thread: write `data` to a file. Return False if it is a FIFO without a reader. Raise OSError."""
     path = os.path.expanduser(path)
     try:
-        fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_NONBLOCK | os.O_NOCTTY | mode, 0o666)
+        fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_NONBLOCK | os.O_NOCTTY | mode, 0o600)
     except OSError as error:
         if error.errno == errno.ENXIO and stat.S_ISFIFO(os.stat(path).st_mode):
             return False

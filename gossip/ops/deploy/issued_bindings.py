@@ -32,7 +32,7 @@ class IssuedBindings:
         is_new = not os.path.exists(self.path)
         if binding or not is_new:
             lines = "".join(" ".join([address, *binding.uris]) + "\n" for address in addresses)
-            with os.fdopen(os.open(self.path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644), "w") as file:
+            with os.fdopen(os.open(self.path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600), "w") as file:
                 file.write(_HEADER + lines if is_new else "\n" + lines)  # an editor may drop the last newline
 
     def verify(self, addresses: Iterable[str], presented: Binding) -> bool:

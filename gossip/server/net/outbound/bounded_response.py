@@ -22,13 +22,19 @@ class BoundedSocket:
 
     def __init__(self, sock: Any) -> None:
         self._sock = sock
+        self._reader = _BoundedReader(sock)
+
+    @property
+    def is_at_limit(self) -> bool:
+        """Whether the response has ended because of its size."""
+        return not self._reader.bytes_left
 
     def sendall(self, data: bytes) -> None:
         self._sock.sendall(data)
 
     def makefile(self, mode: str) -> io.BufferedReader:
         """Return the response, which ends after `RESPONSE_BYTES_MAX` bytes as if the server had closed."""
-        return _FinalResponseReader(_BoundedReader(self._sock))
+        return _FinalResponseReader(self._reader)
 
     def settimeout(self, timeout_s: float | None) -> None:
         """Do nothing: a timeout for each read would not limit a response that trickles in."""
@@ -42,15 +48,15 @@ class _BoundedReader(io.RawIOBase):
 
     def __init__(self, sock: Any) -> None:
         self._sock = sock
-        self._bytes_left = RESPONSE_BYTES_MAX
+        self.bytes_left = RESPONSE_BYTES_MAX
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: Any) -> int:
         gevent.sleep(0)  # or an endless response would block the hub, and the deadline with it
-        count: int = self._sock.recv_into(memoryview(buffer)[: self._bytes_left]) if self._bytes_left else 0
-        self._bytes_left -= count
+        count: int = self._sock.recv_into(memoryview(buffer)[: self.bytes_left]) if self.bytes_left else 0
+        self.bytes_left -= count
         return count
 
 

@@ -72,7 +72,7 @@ class HttpClient:
     """Sends one request at a time. With `keep_alive`, it reuses the connection, and must be closed.
 
     Requests that run concurrently need a client each; creating one is cheap. `on_lookup` is called as soon as
-    the server's addresses are known.
+    the server's addresses are known. With `awaits_body`, a 2xx response must arrive whole within the timeout.
     """
 
     def __init__(
@@ -80,6 +80,7 @@ class HttpClient:
         *,
         use_proxy: bool = False,
         keep_alive: bool = False,
+        awaits_body: bool = False,
         on_lookup: Callable[[], object] = lambda: None,
     ) -> None:
         from gossip.server.net.outbound import http_exchange
@@ -88,6 +89,7 @@ class HttpClient:
         self._exchange = http_exchange.exchange
         self._use_proxy = use_proxy
         self._keep_alive = keep_alive
+        self._awaits_body = awaits_body
         self._sock: Any = None
         self._peer: tuple[_Origin, TlsOptions] | None = None
         self._connected_at = 0.0
@@ -190,7 +192,7 @@ class HttpClient:
         self._stage = Stage.RECEIVER
         try:
             response, is_reusable = self._exchange(
-                self._sock, method, target, headers, body, body_bytes_max, body_deadline
+                self._sock, method, target, headers, body, body_bytes_max, body_deadline, self._awaits_body
             )
         except RequestError as error:
             if not (is_reused and isinstance(error.__cause__, ConnectionError)):

@@ -39,10 +39,10 @@ class _LentConnection(HTTPConnection):
 
     def __init__(self, sock: Any) -> None:
         super().__init__("", 0, timeout=None)  # the caller supplies the Host header
-        self._lent = sock
+        self.lent = BoundedSocket(sock)
 
     def connect(self) -> None:
-        self.sock = BoundedSocket(self._lent)
+        self.sock = self.lent
 
 
 def exchange(
@@ -53,11 +53,13 @@ def exchange(
     body: bytes,
     body_bytes_max: int,
     body_deadline: float = inf,
+    awaits_body: bool = False,
 ) -> tuple[Response, bool]:
     """Send a request; return the response, and whether `sock` can carry another request.
 
     Of headers that differ only in case, the last counts. The body is not awaited beyond the monotonic time
-    `body_deadline`. Raises RequestError. Never closes `sock`.
+    `body_deadline`. With `awaits_body`, the caller limits the wait for a 2xx body, which counts as broken if
+    the server ends it early. Raises RequestError. Never closes `sock`.
     """
     unique = HTTPHeaderDict(_TUNNEL_HEADERS if method == "CONNECT" else {})
     for name, value in headers.items():
@@ -84,11 +86,17 @@ def exchange(
         except (HTTPException, HTTPError, ValueError) as error:
             raise RequestError(Stage.RECEIVER, "sent a response that is not HTTP") from error
         with closing(raw):
-            response, is_read = _read_body(raw, body_bytes_max, body_deadline)
+            if awaits_body and 200 <= raw.status < 300:
+                response, is_read = _read_body(raw, body_bytes_max, None)
+                is_whole = is_read or (connection.lent.is_at_limit and not response.is_body_broken)
+                response = response._replace(is_body_broken=not is_whole)
+            else:
+                wait_s = max(0.0, min(_BODY_WAIT_S, body_deadline - monotonic()))
+                response, is_read = _read_body(raw, body_bytes_max, wait_s)
             return response, is_read and not connection.is_closed
 
 
-def _read_body(raw: HTTPResponse, bytes_max: int, deadline: float) -> tuple[Response, bool]:
+def _read_body(raw: HTTPResponse, bytes_max: int, wait_s: float | None) -> tuple[Response, bool]:
     """Return the response with the start of its body, and whether the body was read to its end.
 
     The body is read in pieces, and only a piece that is late or broken is dropped. So a long body keeps its
@@ -98,7 +106,7 @@ def _read_body(raw: HTTPResponse, bytes_max: int, deadline: float) -> tuple[Resp
     body = bytearray()
     is_read = is_broken = False
     try:
-        with Timeout(max(0.0, min(_BODY_WAIT_S, deadline - monotonic())), False):
+        with Timeout(wait_s, False):
             while len(body) < bytes_max and not is_read:
                 piece = raw.read(min(START_BYTES, bytes_max - len(body)), decode_content=False)
                 body += piece
