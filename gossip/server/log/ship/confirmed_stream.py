@@ -19,7 +19,7 @@ load balancer hides it.
 
 A reset fails step 2, unless the collector is known to end every TLS connection so (see `reset_survey`).
 
-No rule can tell a collector that has read from a proxy that has. A user who needs that should use a protocol
+No rule can tell a collector that has read from a proxy that has. A user who needs more should use a protocol
 with acknowledgements: RELP or HTTP.
 """
 
