@@ -154,16 +154,7 @@ class Node:
         self._broadcaster = Broadcaster(live, self._local, self.table, self._streams, signatures)
         self._liveness = self._build_liveness()
         self.messages = UserMessages(live, self._local, self.membership, now, saved.messages if saved else ())
-        self.anti_entropy = AntiEntropy(
-            settings=live,
-            membership=self.membership,
-            messages=self.messages,
-            streams=self._streams,
-            requests=self._requests,
-            initial_sync=self._initial_sync,
-            audits=self._hearsay.audits,
-            rng=rng,
-        )
+        self.anti_entropy = self._build_anti_entropy()
         self._merger = RecordMerger(live, self.membership, self._hearsay, self._local, self.messages)
         self._convergence = ConvergenceTracker(self.table)
         self._replies = ReplyHandler(
@@ -198,6 +189,18 @@ class Node:
         self.membership.exclude_disallowed(now)
         if saved.address != self.local_record.address:
             self._leave_line = self._local.sign_leave_record(saved.address).line + b"\n"
+
+    def _build_anti_entropy(self) -> AntiEntropy:
+        return AntiEntropy(
+            settings=self._settings,
+            membership=self.membership,
+            messages=self.messages,
+            streams=self._streams,
+            requests=self._requests,
+            initial_sync=self._initial_sync,
+            audits=self._hearsay.audits,
+            rng=self._rng,
+        )
 
     def _build_liveness(self) -> LivenessExchange:
         return LivenessExchange(

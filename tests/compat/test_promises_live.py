@@ -80,6 +80,21 @@ def test_both_versions_are_one_cluster(spawn: Spawn) -> None:
     all_see([old, new], everyone | left)
 
 
+@pytest.mark.parametrize("liar_kind", [Node, PREVIOUS], ids=["today", "released"])
+def test_a_liar_is_blacklisted_and_readmitted_in_a_mixed_cluster(spawn: Spawn, liar_kind: type[Node]) -> None:
+    ports = free_ports(4)
+    honest: list[Node] = [spawn(Node, ports[0], "--name", "n0")]
+    honest.append(spawn(PREVIOUS, ports[1], "--name", "n1", "--join", honest[0].address))
+    honest.append(spawn(Node, ports[2], "--name", "n2", "--join", honest[1].address))
+    liar = spawn(liar_kind, ports[3], "--name", "n3", "--join", honest[0].address)
+    everyone: Seen = {name: (seen_by(liar)["n3"][0], {}, "ok") for name in ("n0", "n1", "n2", "n3")}
+    all_see([*honest, liar], everyone)
+    liar.ask("adversary garbage")
+    all_see(honest, everyone | {"n3": (*everyone["n3"][:2], "misbehaving")})
+    liar.ask("N")
+    all_see(honest, everyone)
+
+
 def test_programs_of_the_released_version_use_todays_node(spawn: Spawn) -> None:
     node: Node = spawn(Node, free_ports(1)[0], "--name", "web-1")
     node.wait_event("control_opened")

@@ -13,7 +13,6 @@ from msgspec import field
 
 from gossip.core.events import Event
 from gossip.core.wire.address import Address
-from gossip.version import __version__
 
 
 class JoinUnresolved(
@@ -57,7 +56,7 @@ class ListenerStarted(Event, name="listener_started", module="listener"):
     trust: Literal["verify", "hearsay"]
     state: int
     timestamp: int
-    gossipd_version: str = __version__  # many users have `version` in `log.fields`
+    gossipd_version: str | None = None  # many users have `version` in `log.fields`
 
 
 class ListenerExhausted(
@@ -195,7 +194,7 @@ class SpoolDropped(Event, name="spool_dropped", module="log", level="error"):
 
     sink: str
     count: int
-    dropped_total: int = 0
+    dropped_total: int | None = None
 
 
 class SpoolDamaged(Event, name="spool_damaged", module="log", level="error"):
