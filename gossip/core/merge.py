@@ -169,8 +169,9 @@ class RecordMerger:
                     slot = record.address, record.key, record.is_leaving
                     if slot not in newest or record.supersedes(newest[slot]):
                         newest[slot] = record
-            elif not line.startswith(b"#"):
-                if stream.is_authenticated:  # a stream carries only protocol messages, so this is garbage
+            elif not line.startswith(b"#"):  # a stream carries only protocol messages
+                stream.has_garbage = True
+                if stream.is_authenticated:
                     self._hearsay.audits.handle_report(stream.peer, stream.peer, now.mono)
             elif line.startswith(EVENT_PREFIX) or stream.is_outbound:
                 self._merge_event_or_suspicion(line, stream.peer, merged, now)

@@ -782,6 +782,8 @@ class Node:
             out.effects.append(self._schedule_first_round(now))
         self.table.legacy.set_render_interval(settings.listener.render_min_s)
         self._join_schedule.apply_settings()
+        if settings.node.join != before.node.join:  # like `join`, this connects a running node to its seeds
+            self.membership.has_new_seeds = False
         if settings.gossip.allow != before.gossip.allow:
             out.events += self.membership.exclude_disallowed(now)
         self._provenance.set_limits(settings.explain.history, 2 * settings.gossip.max_members)

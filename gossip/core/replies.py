@@ -51,7 +51,7 @@ from gossip.core.membership.tombstones import LEFT
 from gossip.core.merge import Merged, RecordMerger
 from gossip.core.peers import Certification, Details, Member
 from gossip.core.settings import LiveSettings
-from gossip.core.states import TOMBSTONES, Evidence, MemberState
+from gossip.core.states import TOMBSTONES, Evidence, MemberState, PeerProtocol
 from gossip.core.views.convergence import ConvergenceTracker
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import UNBOUND
@@ -313,7 +313,7 @@ class ReplyHandler:
             return Invalid("forged_word")
         if entry is None:
             # A member's `#same` proves that it is alive. So does garbage, although that earns a strike.
-            is_alive = SAME in decoded.messages or decoded.mostly_rejected or _names_itself(peer, decoded)
+            is_alive = SAME in decoded.messages or self._is_own_garbage(reply) or _names_itself(peer, decoded)
             if not is_alive or member is None:
                 return Invalid("no_own_entry")
             return self._check_binding(reply, member.record) or Answered(None, None)
@@ -331,6 +331,19 @@ class ReplyHandler:
             return NotAdmitted(problem, entry, record)
         accepted = Leaving(record) if record is not None and is_leaving else Answered(entry, record)
         return self._check_binding(reply, record) or accepted
+
+    def _is_own_garbage(self, reply: _Reply) -> bool:
+        """Return whether the reply is garbage from the node itself, and not from another program at its port.
+
+        A web server may take the port of a member that has just refused a connection, or answer at a wrongly
+        advertised address. So a node that is no member must also have sent garbage on its stream.
+        """
+        if not reply.decoded.mostly_rejected:
+            return False
+        known = self._membership.lookup(reply.peer)
+        if isinstance(known, Member):
+            return known.protocol is not PeerProtocol.UNCONFIRMED
+        return known is None and self._streams.has_garbled(reply.peer)
 
     def _relays_forgery(self, reply: _Reply) -> bool:
         """Return whether the reply has a forged record. This verifies every new record, which is slow."""
@@ -424,8 +437,11 @@ class ReplyHandler:
         # A probe stops reading after the record, and the replies to `#ask` and `#pull` omit members.
         if reply.raw.end is ReplyEnd.ENOUGH or (reply.request.payload and record is not None):
             return NeedsTable()
-        if listed := self._list_other_nodes(reply):
-            return None if lists_this_cluster(membership, listed) else Invalid(ADDRESS_REUSED)
+        listed = self._list_other_nodes(reply)
+        if lists_this_cluster(membership, listed):
+            return None
+        if not all(entry.address in membership.restored for entry in listed):
+            return Invalid(ADDRESS_REUSED)
         if reply.peer not in membership.tombstones.seeds and may_be_joining(record, reply.now.wall):
             return MayBeJoining()
         if not is_former_host(membership, reply.peer, record, reply.request.probes):
@@ -747,11 +763,8 @@ class ReplyHandler:
         if is_accepted or (reply.request.purpose.is_operator_requested and self._membership.allows(peer)):
             reply.merged.is_round_pull = reply.request.purpose is RequestPurpose.ROUND
             self._merger.merge_reply_lines(peer, reply.decoded, reply.merged, reply.now)
-        if reply.decoded.mostly_rejected:
-            is_client = any(probe.reason is ProbeReason.INBOUND for probe in reply.request.probes)
-            reply.merged.events += self._hearsay.strike(
-                peer, "rejected_lines", reply.now, is_client=is_client
-            )
+        if self._is_own_garbage(reply):
+            reply.merged.events += self._hearsay.strike(peer, "rejected_lines", reply.now)
 
     def _observe_convergence(self, reply: _Reply) -> None:
         """Track any state change that the reply brought, and whether the peer has the latest one."""

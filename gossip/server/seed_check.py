@@ -47,14 +47,18 @@ def check_new_seeds(
     """
     address = advertised_address(settings)
     found = (each for each in resolve_all(settings.node.join).values() if not isinstance(each, str))
-    seeds = list(dict.fromkeys(seed for addresses in found for seed in addresses if seed != address))
+    seeds = list(dict.fromkeys(seed for addresses in found for seed in addresses))
     confirmed = replace(snapshot, seeds=settings.node.join)
+    if address in seeds:
+        return confirmed, ()  # the other seeds are meant to join this node's cluster
     if snapshot.seeds is None and any(each.entry.address in seeds for each in iter_remembered(snapshot)):
         return confirmed, ()  # the former seeds are unknown, and were most likely these
     read_table = partial(_read_table, settings, get_tls())
     tables = [table for table in Group().map(read_table, seeds[:_MAX_SEEDS]) if table]
     if not tables:
         return snapshot, ()
+    if snapshot.seeds is None and all(len(table) == 1 for table in tables):
+        return confirmed, ()  # most likely the former seeds, which have restarted without their data
     signatures = Ed25519()
     own_key = signatures.public_key(snapshot.identity.secret)
     if any(is_same_cluster(snapshot, own_key, table) for table in tables):

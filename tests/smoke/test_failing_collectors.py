@@ -39,7 +39,7 @@ def test_a_node_reports_a_collectors_failure_once_and_then_its_recovery(
             "check the credentials: to send some, add the option #authorization=FILE at the end of the URL, "
             "or #header=NAME:VALUE for an API key"
         )
-        reason, shown = f"401 Unauthorized: for fun; {hint}", collector.url.replace("a=b", "a=…")
+        reason, shown = f"401 Unauthorized: for fun; {hint}", collector.url.rsplit("/", 1)[0] + "/…"
         wait_until(lambda: failing() == {shown: reason}, "the failure")
         wait_until(lambda: collector.answers[401] > 3, "more tries")
         assert main(["doctor", "--socket", address, "--json"]) == 1

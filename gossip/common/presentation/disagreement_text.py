@@ -11,10 +11,10 @@ from gossip.core.wire.address import Address
 
 _MAX_LISTED_DISAGREEMENTS = 10
 _MAX_NAMED_NODES = 5
+_SIGNS_OF_LYING = (TableFlaw.INVALID, TableFlaw.DISTRUSTED)
 _FLAWS = {
     TableFlaw.INVALID: "an invalid table",
     TableFlaw.INCOMPLETE: "an incomplete table",
-    TableFlaw.EMPTY: "a table without any other member",
     TableFlaw.CONTRADICTORY: "a table that contradicts most members' own records",
     TableFlaw.DISTRUSTED: "false information recently",
 }
@@ -44,6 +44,11 @@ def describe_survey(survey: LivenessSurvey) -> list[str]:
         if senders := [peer for peer, each in survey.flaws.items() if each is flaw]:
             verb = "is" if len(senders) == 1 else "are"
             lines.append(f"{_format_nodes(survey, senders)} sent {what}, and {verb} not counted.")
+    if lonely := [peer for peer, flaw in survey.flaws.items() if flaw is TableFlaw.EMPTY]:
+        # This comes first, because the agreement of the others would otherwise read as the result.
+        lists = "lists" if len(lonely) == 1 else "list"
+        cause = "check for a firewall that blocks outbound connections, or for a liar"
+        lines.insert(0, f"{_format_nodes(survey, lonely)} {lists} no other member: {cause}.")
     asked = number + len(survey.flaws) + len(survey.unresponsive)
     if survey.unresponsive:
         lines.append(f"{_format_nodes(survey, survey.unresponsive)} did not respond.")
@@ -55,7 +60,7 @@ def describe_survey(survey: LivenessSurvey) -> list[str]:
 def _describe_disagreement(survey: LivenessSurvey, each: Disagreement) -> str:
     """Describe a disagreement, minority first. A large side is counted instead of named."""
     few, many = sorted((each.alive, each.dead), key=len)
-    is_misbehaving = each.subject in survey.banned or each.subject in survey.flaws
+    is_misbehaving = each.subject in survey.banned or survey.flaws.get(each.subject) in _SIGNS_OF_LYING
     removed = "blacklisted" if is_misbehaving else "dead"
     what, other = ("alive", removed) if few is each.alive else (removed, "alive")
     see = "sees" if len(few) == 1 else "see"

@@ -53,6 +53,7 @@ class Stream(Struct):
     renew_at: float = inf
     network: str = ""  # `Address.network` of `host`
     is_replaced: bool = False
+    has_garbage: bool = False  # a line has arrived that is no protocol message
 
     def __post_init__(self) -> None:
         self.network = Address(self.host, self.peer.port).network
@@ -122,6 +123,10 @@ class StreamOverlay:
     def has_peer(self, peer: Address) -> bool:
         """Return whether a stream with `peer` is open or being dialled."""
         return peer in self._dialling or any(stream.peer == peer for stream in self._open.values())
+
+    def has_garbled(self, peer: Address) -> bool:
+        """Return whether `peer` has sent garbage on a stream that is still open."""
+        return any(stream.peer == peer and stream.has_garbage for stream in self._open.values())
 
     # Opening and closing.
 

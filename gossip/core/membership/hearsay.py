@@ -252,16 +252,12 @@ class HearsayVerifier:
                     events += self.strike(source, "false_hints", now)
         return events
 
-    def strike(
-        self, peer: Address, reason: ev.StrikeReason, now: Instant, *, is_client: bool = False
-    ) -> list[ev.Event]:
+    def strike(self, peer: Address, reason: ev.StrikeReason, now: Instant) -> list[ev.Event]:
         """Give a member a strike, and ban it at `blacklist.strikes_to_blacklist`.
 
-        A candidate gets strikes only if it `is_client`: it has dialled this node, and so claims to be a node.
-        Any other address may be an innocent program that a peer has named.
+        A candidate gets strikes only for garbage, because nothing else that it sends is used.
         """
-        is_applicant = is_client and self._membership.lookup(peer) is None
-        if peer not in self._membership.table and not is_applicant:
+        if peer not in self._membership.table and reason != "rejected_lines":
             return []
         if reason != "false_hints":  # an honest member can be made to relay those, so they are not pursued
             self.audits.handle_strike(peer, now.mono)

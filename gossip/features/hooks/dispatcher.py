@@ -112,10 +112,19 @@ class Hooks:
                     self._runners[key] = self._runners.pop(former_key)
                     break
 
+    def _is_allowed(self, address: Address) -> bool:
+        networks = self._settings.current.gossip.allow
+        return not networks or is_in_networks(address.host, networks)
+
     def _create_reporter(self, hooks: Mapping[str, Hook], saved: object) -> HookReporter:
         node = self._node
         create = partial(
-            HookReporter, _select_member_hooks(hooks), node.address, node.find_host, node.list_hosts()
+            HookReporter,
+            _select_member_hooks(hooks),
+            node.address,
+            node.find_host,
+            node.list_hosts(),
+            is_allowed=self._is_allowed,
         )
         try:
             return create(convert(saved, SavedReports | None))

@@ -41,6 +41,7 @@ from gossip.features.hooks.state import (
 
 _PRESENCE_EVENTS = ("member-join", "member-failed", "member-leave")
 _EXCLUSION = Departure("member-leave", "not_allowed")
+_CLUSTER_CHANGE = Departure("member-leave", "cluster_changed")
 _ALONE_S = 6.0  # a node that finds no member has retried its dead members within this time
 
 
@@ -74,6 +75,7 @@ class HookReporter:
         find_host: Callable[[HostId], MemberView | None],
         hosts: Iterable[MemberView],
         saved: SavedReports | None = None,
+        is_allowed: Callable[[Address], bool] = lambda _: False,
     ) -> None:
         self._hooks = hooks
         self._own = own
@@ -90,7 +92,7 @@ class HookReporter:
         for view in filter(_is_known, hosts):
             self._add(view, assume_reported(view))
         if saved is not None:
-            self._restore(saved)
+            self._restore(saved, is_allowed)
 
     @property
     def host_count(self) -> int:
@@ -196,7 +198,7 @@ class HookReporter:
         own = hosts.pop(str(self._own))
         return SavedReports(own, hosts, self._is_partitioned or self._was_partitioned)
 
-    def _restore(self, saved: SavedReports) -> None:
+    def _restore(self, saved: SavedReports, is_allowed: Callable[[Address], bool]) -> None:
         own = self._hosts[self._own].by_hook
         for hook in own.keys() & saved.own.by_hook:
             last = saved.own.by_hook[hook]
@@ -214,11 +216,12 @@ class HookReporter:
                 is_current = has_departed or last == due
                 by_hook[hook] = last if is_current else replace(last, restarts=last.restarts + 1)
             restored = replace(host, by_hook=by_hook)
-            # Only a new `gossip.allow` removes a member during a start.
+            # Only a new `gossip.allow`, or a move to another cluster, removes a member during a start.
             if assumed is None and isinstance(host_id, Address) and self._find_host(host_id) is None:
                 if host.is_missing:
                     continue
-                restored.departure = host.departure or _EXCLUSION
+                removal = _CLUSTER_CHANGE if is_allowed(host_id) else _EXCLUSION
+                restored.departure = host.departure or removal
             self._store(host_id, restored)
 
     # Changes.

@@ -69,6 +69,7 @@ FIELD_DOCS: Final[Mapping[str, str]] = {
     "exit_status": "0, or 1 after a crash",
     "failures": "how many pulls from that node have failed in a row",
     "for_s": "the duration",
+    "forgotten": "the number of saved members that this node has forgotten",
     "former": "the address of the node that previously used the data directory",
     "gossipd_version": "the version of gossipd",
     "greenlet": "the name of the greenlet",
@@ -124,6 +125,7 @@ FIELD_DOCS: Final[Mapping[str, str]] = {
     "status": "`dead`: the member stopped answering; `left`: the member left gracefully; `misbehaving`: the "
     "member was blacklisted for sending invalid data",
     "strategy": "the name of the attack, if there is one",
+    "seed": "a seed in the new cluster",
     "strikes": "how many strikes the peer has now",
     "tags": "the member's tags, by name",
     "taken": "how many entries changed this node's table",
@@ -168,8 +170,6 @@ _EVENT_FIELD_DOCS: Final[Mapping[str, str]] = {
     "member_steady.after_s": "how long the member was flapping",
     "problem_announced.why": "the reason, in at most 80 characters; may be empty",
     "member_well.after_s": "how long the member was unhealthy or drained",
-    "cluster_changed.seed": "a seed in the new cluster",
-    "cluster_changed.forgotten": "the number of saved members that this node has forgotten",
     "join_failed.reason": "why the pull failed, why the responding node was not admitted, or why the name "
     "could not be resolved",
     "pull_failed.reason": "`refused`, `timeout`, `reset` or `unreachable`; `no_descriptors`, `no_local_port` "

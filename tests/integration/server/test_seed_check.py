@@ -11,6 +11,8 @@ from tests.compat.released_version import PREVIOUS
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, LONG_TIMEOUTS, Node, Spawn, free_ports, settings
 
+HOOK = "sh -c 'echo $GOSSIPD_EVENT $GOSSIPD_REASON'"
+
 
 class Hosts:
     """Starts nodes by name. Each name keeps its port and its data directory."""
@@ -23,7 +25,7 @@ class Hosts:
     def start(self, name: str, seed: str = "", kind: type[Node] = Node) -> Node:
         port = self._ports.setdefault(name, free_ports(1)[0])
         own = settings(
-            node__data_dir=self._directory / name, hooks__run=json.dumps(["true"]), notify__urls="exec:true"
+            node__data_dir=self._directory / name, hooks__run=json.dumps([HOOK]), notify__urls="exec:true"
         )
         seeds = ["--join", seed] if seed else []
         node: Node = self._spawn(kind, port, "--name", name, *own, *LONG_TIMEOUTS, *seeds)
@@ -46,6 +48,8 @@ def wait_for_members(node: Node, *names: str) -> None:
 def test_hosts_move_to_another_cluster_one_by_one(hosts: Hosts, kind: type[Node]) -> None:
     staging = hosts.start("staging", kind=kind)
     production = hosts.start("production", kind=kind)
+    hosts.start("db", production.address, kind)
+    wait_for_members(production, "production", "db")
     movers = {name: hosts.start(name, staging.address, kind) for name in ("web-1", "web-2")}
     for mover in movers.values():
         wait_for_members(mover, "staging", *movers)
@@ -57,11 +61,29 @@ def test_hosts_move_to_another_cluster_one_by_one(hosts: Hosts, kind: type[Node]
         movers[name] = hosts.start(name, production.address)
         assert movers[name].wait_event("cluster_changed")[0]["seed"] == production.address
         staging.wait_event("address_reused", peer=mover.address)
+        movers[name].wait_event("hook_finished", output="member-leave cluster_changed")
         production.wait_event("member_added", member=mover.address)
     for node in (production, *movers.values()):
-        wait_for_members(node, "production", *movers)
+        wait_for_members(node, "production", "db", *movers)
     wait_for_members(staging, "staging")
     assert json.loads(movers["web-1"].ask("state --json")[0])["state"] == 7
+
+
+@pytest.mark.parametrize(
+    ("kind", "is_own_seed"), [(Node, True), (PREVIOUS, False)], ids=["a seed", "upgraded"]
+)
+def test_a_lone_new_seed_moves_neither_a_seed_nor_a_node_whose_former_seeds_are_unknown(
+    hosts: Hosts, kind: type[Node], is_own_seed: bool
+) -> None:
+    first = hosts.start("first", kind=kind)
+    hosts.start("web", first.address)
+    wait_for_members(first, "first", "web")
+    assert first.stop() == 0
+    second = hosts.start("second")
+    wait_for_members(second, "second")
+    first = hosts.start("first", f"{first.address},{second.address}" if is_own_seed else second.address)
+    wait_for_members(first, "first", "second", "web")
+    assert not first.events("cluster_changed")
 
 
 def test_a_seed_that_joined_while_the_node_was_stopped_is_in_its_cluster(hosts: Hosts) -> None:

@@ -6,7 +6,17 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.core.cluster_move import ListedNode, has_new_seeds, is_same_cluster, snapshot_for_move
-from tests.support.core.harness import OUTSIDER, OWN, A, B, C, NodeHarness, make_settings
+from tests.support.core.harness import (
+    OUTSIDER,
+    OWN,
+    TIMED_OUT,
+    A,
+    B,
+    C,
+    NodeHarness,
+    make_settings,
+    nth_address,
+)
 
 
 @pytest.fixture
@@ -61,3 +71,27 @@ def test_a_moved_node_knows_only_its_seed_and_the_blocked_addresses(world):
     assert [*moved.table] == [OUTSIDER]
     assert [each.address for each in moved.membership.tombstones] == [C]
     assert moved.local_record.key != world.node.local_record.key
+
+
+def test_a_reload_with_other_seeds_connects_a_node_whose_seeds_were_unconfirmed(world):
+    moved = NodeHarness(saved=world.node.snapshot(world.now), node={"join": (str(nth_address(0)),)})
+    moved.node.apply_settings(make_settings(node={"join": (str(OUTSIDER),)}), moved.now)
+    moved.node.handle_join([OUTSIDER], moved.now)
+    moved.reply(OUTSIDER, moved.entry(OUTSIDER), moved.entry(nth_address(1)))
+    assert OUTSIDER in moved.node.table
+
+
+@pytest.mark.parametrize(
+    ("name", "lists_stranger", "rejoins"), [("b", False, True), ("b", True, False), ("x", False, False)]
+)
+def test_saved_members_that_have_all_lost_their_data_are_recognised_by_name(
+    world, name, lists_stranger, rejoins
+):
+    restarted = NodeHarness(saved=world.node.snapshot(world.now), streams={"dialled": 0})
+    record = restarted.record(B, age_s=10, name=name, life=1)
+    others = [A, OUTSIDER] if lists_stranger else [A]
+    restarted.replaced[B] = [record.entry, record, *(restarted.entry(each, age_s=1) for each in others)]
+    restarted.failing[A] = TIMED_OUT
+    restarted.apply_output(restarted.tick())
+    restarted.run(4)
+    assert (restarted.node.table.record_of(B) == record) is rejoins

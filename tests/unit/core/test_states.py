@@ -122,6 +122,7 @@ class Subject:
         if self.state in MEMBERS:
             self.world.receive(stream, self.world.forged_record(B))
         else:
+            self.world.receive(stream, b"garbage")
             self.world.wake_after(5.0)
             self.world.reply(A, b"garbage")
 

@@ -117,6 +117,27 @@ def test_garbage_from_an_address_that_only_a_peer_has_named_earns_no_strike():
     assert world.node.membership.state_of(named) is MemberState.REJECTED
 
 
+@pytest.mark.parametrize("garbles_stream", [True, False])
+def test_a_client_whose_address_replies_with_garbage_is_banned_only_if_it_is_the_sender(garbles_stream):
+    world = make_world(blacklist={"strikes_to_blacklist": 1})
+    client = nth_address(1)
+    stream, _ = world.open_inbound(client)
+    world.receive(stream, GARBAGE if garbles_stream else world.record(client))
+    world.reply(client, b"HTTP/1.1 400 Bad Request")
+    assert (client in world.blacklisted()) is garbles_stream
+
+
+@pytest.mark.parametrize("cluster", ["", "orders"])
+def test_a_member_whose_port_another_program_has_taken_is_dead_and_gets_no_strike(cluster):
+    world = make_world(node={"cluster": cluster})
+    world.node.connect(A, world.now)
+    world.apply_output(world.fail(A))
+    world.replaced[A] = [b"HTTP/1.1 400 Bad Request"]
+    world.run(20)
+    assert world.blacklisted()[A] == "no_own_entry"
+    assert not [event for _, event in world.events if isinstance(event, ev.StrikeGiven)]
+
+
 def test_only_the_banned_host_itself_can_bring_its_retry_forward_by_dialling():
     def dial_after_failed_retry(host):
         world = make_world(blacklist={"strikes_to_blacklist": 1})

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.common.presentation.disagreement_text import describe_survey
-from gossip.core.views.disagreement import LivenessSurvey
+from gossip.core.views.disagreement import LivenessSurvey, TableFlaw
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.server.commands.registry import run_command
@@ -32,6 +32,14 @@ def sentences(
 def survey_with(*but: Address, **other: set[Address]) -> dict[Address, set[Address]]:
     """Return a survey in which every peer lists all nodes, except for the given overrides."""
     return {each: other.get(NAMES[each], ALL) for each in NAMES if each != A and each not in but}
+
+
+def test_a_member_that_lists_nobody_is_named_first():
+    survey = LivenessSurvey(A, {A: "a", B: "b", C: "c"}, {}, {B: {A, B, C}}, (), 2, {C: TableFlaw.EMPTY})
+    assert describe_survey(survey) == [
+        "c lists no other member: check for a firewall that blocks outbound connections, or for a liar.",
+        "b agrees with a.",
+    ]
 
 
 @pytest.mark.parametrize(

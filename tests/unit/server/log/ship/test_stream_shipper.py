@@ -304,8 +304,9 @@ def test_the_lag_never_ends_before_the_events_count_as_sent(
         "gossip.server.log.ship.shipper.save_offset", lambda *_: while_saving.append(view(log))
     )
     log.emit_numbered(3)
-    wait_until(lambda: while_saving, "the confirmation")
-    assert while_saving[0].sent + while_saving[0].lag_events == 3
+    wait_until(lambda: any(each.sent for each in while_saving), "the confirmation")
+    # A new shipper also saves its position before the events have reached the spool.
+    assert {each.sent + each.lag_events for each in while_saving if each.sent} == {3}
 
 
 def test_a_port_without_tls_is_named_as_the_cause(
