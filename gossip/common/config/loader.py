@@ -164,19 +164,15 @@ class LoadedConfig(NamedTuple):
 
         With a `file:` sink, the limits are the sink's. `log.file` may then be an archive under logrotate.
 
-        A file copied from `gossipd settings` lists the default limits, and its user would lose old events
-        without having chosen one. So those do not count, nor do those of a copy from 0.16.0 or earlier.
+        Up to 0.16.0, `gossipd settings` printed limits as active lines. In a copy of that text they count
+        only if one was edited, or its user would lose old events without having chosen a limit.
         """
         if has_file_sink(self.settings.log.sinks):
             return False
-        keys = {"log.rotate_max_bytes", "log.rotate_max_age_s", "log.rotate_keep"}
-        given = {key: get_setting_value(self.settings, key) for key in keys if key in self.origins}
-        defaults = {key: get_setting_value(Settings(), key) for key in keys}
-        is_copy = {
-            "log.repeat_max_keys",
-            "log.retry_base_s",
-        } <= self.origins.keys()  # rarely set by hand
-        if (is_copy and given == defaults) or given == defaults | {"log.rotate_max_age_s": 604_800}:
+        printed = {"log.rotate_max_bytes": 67_108_864, "log.rotate_max_age_s": 604_800, "log.rotate_keep": 5}
+        given = {key: get_setting_value(self.settings, key) for key in printed if key in self.origins}
+        rarely_set_by_hand = {"log.repeat_max_keys", "log.retry_base_s"}
+        if given == printed and rarely_set_by_hand <= self.origins.keys():
             return False
         return bool(given.get("log.rotate_max_bytes") or given.get("log.rotate_max_age_s"))
 

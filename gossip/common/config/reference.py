@@ -17,7 +17,8 @@ REFERENCE_FILE: Final = Path(__file__).with_name("reference.toml")
 
 _SECTION_BOUNDARY = re.compile(r"\n\n(?=(?:#.*\n)*\[\w+\]\n)")
 _SECTION = re.compile(r"((?:#.*\n)*)\[(\w+)\]\n[\s\S]*")
-_SETTING = re.compile(r"((?:^#.*\n)+)^(\w+) = .*\n", re.MULTILINE)
+# A key is written as `#key = value` if a copy of the reference must not set it, not even to its default.
+_SETTING = re.compile(r"((?:^#.*\n)+?)^#?(\w+) = .*\n", re.MULTILINE)
 
 
 class ReferenceSection(NamedTuple):

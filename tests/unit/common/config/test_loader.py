@@ -37,7 +37,7 @@ def test_the_shipped_file_is_short_and_has_only_defaults() -> None:
 
 
 def test_the_reference_holds_every_default_and_nothing_else() -> None:
-    held = tomllib.loads(reference.REFERENCE_FILE.read_text("utf-8"))
+    held = tomllib.loads(re.sub(r"(?m)^#(?=\w+ = )", "", reference.read_reference()))
     defaults = to_builtins(Settings())
     for section in defaults.values():
         section |= {key: list(value) for key, value in section.items() if isinstance(value, tuple)}

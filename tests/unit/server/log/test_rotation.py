@@ -22,6 +22,7 @@ from tests.unit.server.log.test_destinations import Clock, never
 
 SMALL = LogSettings(rotate_max_bytes=4096)
 FULL = b"x" * 4095 + b"\n"
+OLD_LIMITS = ("log.rotate_max_bytes=64 MiB", "log.rotate_max_age_s=7d", "log.rotate_keep=5")
 STRANGER = 4242  # a user and a group
 
 
@@ -166,7 +167,11 @@ def test_logrotate_decides_the_mode_only_if_it_creates_the_file(
         (None, ["log.rotate_max_bytes=4096", "log.sinks=stdout,file:agent.jsonl?level=error"], False),
         (None, ["log.rotate_max_bytes=64 MiB", "log.rotate_max_age_s=0", "log.rotate_keep=5"], True),
         pytest.param(str(REFERENCE_FILE), [], False, id="reference"),
-        pytest.param(str(REFERENCE_FILE), ["log.rotate_max_age_s=7d"], False, id="reference of 0.16.0"),
+        (None, [*OLD_LIMITS], True),
+        pytest.param(str(REFERENCE_FILE), [*OLD_LIMITS], False, id="reference of 0.16.0"),
+        pytest.param(str(REFERENCE_FILE), [*OLD_LIMITS, "log.rotate_max_age_s=0"], True, id="size only"),
+        pytest.param(str(REFERENCE_FILE), ["log.rotate_max_age_s=7d"], True, id="weekly"),
+        pytest.param(str(REFERENCE_FILE), ["log.rotate_max_bytes=64 MiB"], True, id="uncommented"),
         pytest.param(str(REFERENCE_FILE), ["log.rotate_max_bytes=4096"], True, id="edited reference"),
     ],
 )
