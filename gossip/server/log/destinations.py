@@ -190,17 +190,12 @@ class LogFile(DescriptorDestination):
                     with suppress(FileNotFoundError):
                         return os.open(self._path, flags)
                     create_successor(self._target, self._fd)
-        is_new = not self._path.exists()
         try:
-            fd = os.open(self._path, flags | (os.O_CREAT if self.is_regular else 0), mode)
+            return os.open(self._path, flags | (os.O_CREAT if self.is_regular else 0), mode)
         except OSError as error:
             if error.errno == errno.ENXIO and self._path.is_fifo():
                 raise OSError(errno.ENXIO, "the named pipe has no reader") from None
             raise
-        if is_new:
-            with suppress(OSError):
-                os.fchmod(fd, mode)  # the systemd unit's umask would lock out a log agent in the node's group
-        return fd
 
     def _prepare_write(self, size: int) -> None:
         """Rotate the file if it is too old, or if `size` more bytes would not fit."""
@@ -213,7 +208,7 @@ class LogFile(DescriptorDestination):
         is_old = 0 < self._limits.rotate_max_age_s <= now - self._created_at
         is_full = written > 0 and written + size > self._limits.rotate_max_bytes
         if (is_old or is_full) and not self._belongs_to_running_node(self._limits):
-            self._rotate(self._limits.rotate_keep)
+            self._rotate(self._limits)
 
     def _belongs_to_running_node(self, limits: LogSettings) -> bool:
         """Tell a second copy of a node from a restart loop, whose file no other process would rotate."""
@@ -224,11 +219,11 @@ class LogFile(DescriptorDestination):
             return os.fstat(self._fd).st_size < 2 * limits.rotate_max_bytes
         return is_shared
 
-    def _rotate(self, keep: int) -> None:
+    def _rotate(self, limits: LogSettings) -> None:
         """Continue in a new file. If that fails, the open file grows: events matter more than its size."""
         with suppress(OSError), lock_rotation(self._fd):
             if is_same_file(os.fstat(self._fd), self._path):  # or else another node has just rotated it
-                rotate_files(self._path.resolve(), self._fd, keep)
+                rotate_files(self._path.resolve(), self._fd, limits)
         self._follow_path()
 
 

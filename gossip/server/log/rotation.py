@@ -4,8 +4,11 @@ The node that holds an `flock` on the full file renames the old files first, and
 successor exists, and no second rotation can begin, until all renames are done. Writers take no lock: a line
 that is written during a rotation ends up in `PATH.1`.
 
-logrotate gives its archives the same names. So the hidden file `.NAME.rotated` lists the archives that a node
-has made, and only those are ever deleted. Any other numbered file just moves up, which keeps the order.
+logrotate gives its archives the same names. So the hidden file `.NAME.rotated`, the *ledger*, lists the
+archives that a node has made, newest first, and only those are ever deleted. Older numbered files just move
+up, which keeps the order. But once another program has made a new `PATH.1`, the numbers are left to it, and
+the node continues with `PATH.gossipd.1`. In one shared series, the node would push logrotate's archives past
+the only number that logrotate deletes, and they would pile up.
 """
 
 from __future__ import annotations
@@ -14,15 +17,19 @@ import fcntl
 import hashlib
 import os
 import re
+import select
 import stat
 import struct
 import sys
+from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
 
 from gossip.common.util.atomic_file import replace_atomically
+from gossip.core.settings import LogSettings
+from gossip.server.log.ship.event_header import parse_event_header
 
 # Linux stores an ACL as a version, followed by sorted entries of a tag, the rights, and a user or group ID.
 _ACL = "system.posix_acl_access"
@@ -68,43 +75,81 @@ def lock_rotation(fd: int) -> Iterator[None]:
             fcntl.flock(fd, fcntl.LOCK_UN)
 
 
-def rotate_files(path: Path, fd: int, keep: int) -> None:
-    """Rename the open `log` to `log.1` and so on, leaving at most `keep` own archives. Raises OSError.
+def rotate_files(path: Path, fd: int, limits: LogSettings) -> None:
+    """Rename the open `log` to `log.1` and so on, and delete the oldest own archives. Raises OSError.
 
     The renames end at the first free number. If a rotation fails half-way, the next one therefore completes
     it without losing a file.
     """
     ledger = path.with_name(f".{path.name}.rotated")
-    own = _find_own_archives(path, ledger)
-    for expired in own[keep - 1 :]:  # first, because the ledger needs room on a full disk
-        expired.unlink()
-    with replace_atomically(ledger, _name_temporary(path), 0o600) as file:
-        file.write(b"\n".join(map(_identify_file, [path, *own[: keep - 1]])))
-        if os.fstat(fd).st_mode & (stat.S_IWGRP | stat.S_IWOTH):  # another user's node may share the log
-            _copy_permissions(fd, file.fileno())
-    free = next(number for number in count(1) if not os.path.lexists(f"{path}.{number}"))
-    for number in range(free, 1, -1):
-        os.replace(f"{path}.{number - 1}", f"{path}.{number}")
-    os.replace(path, f"{path}.1")
-
-
-def _find_own_archives(path: Path, ledger: Path) -> list[Path]:
-    """Return the numbered files that `ledger` lists, newest first. Raises OSError."""
-    listed = set()
+    opened = os.fstat(fd)
+    header = f"{opened.st_dev}:{opened.st_ino}"
+    recorded = []
     with suppress(FileNotFoundError, PermissionError):
-        listed = set(ledger.read_bytes().splitlines())
-    pattern = re.compile(re.escape(path.name) + r"\.([1-9][0-9]*)")
-    numbers = sorted(int(found[1]) for found in map(pattern.fullmatch, os.listdir(path.parent)) if found)
-    archives = (Path(f"{path}.{number}") for number in numbers)
-    return [each for each in archives if each.is_file() and _identify_file(each) in listed]
+        recorded = ledger.read_text("ascii", "replace").split()
+    if not recorded:
+        own = _adopt_archives(path, limits)
+    elif recorded[0] == header:
+        # The last rename failed, as for a bind mount. A file like the first entry is logrotate's copy.
+        own = _find_archives(path, recorded[2:])
+    else:
+        own = _find_archives(path, recorded[1:])
+    kept = own[: limits.rotate_keep - 1]
+    for expired in own[len(kept) :]:  # first, because the ledger needs room on a full disk
+        expired.unlink()
+    entries = [header, *map(_identify_file, [path, *kept])]
+    if entries != recorded:
+        with replace_atomically(ledger, _name_temporary(path), 0o600) as file:
+            file.write("\n".join(entries).encode())
+            if opened.st_mode & (stat.S_IWGRP | stat.S_IWOTH):  # another user's node may share the log
+                _copy_permissions(fd, file.fileno())
+    series = str(path)
+    newest = Path(f"{path}.1")
+    if recorded and newest.exists() and newest not in kept:
+        series += ".gossipd"
+    free = next(number for number in count(1) if not os.path.lexists(f"{series}.{number}"))
+    for number in range(free, 1, -1):
+        os.replace(f"{series}.{number - 1}", f"{series}.{number}")
+    os.replace(path, f"{series}.1")
 
 
-def _identify_file(path: Path) -> bytes:
-    """Return what survives a rename but no copy: the inode and, as inodes are reused, the first line."""
-    first_line = b""
+def _adopt_archives(path: Path, limits: LogSettings) -> list[Path]:
+    """Return the archives that a node has evidently made, for lack of a ledger. Raises OSError.
+
+    A node rotates within one write of its size limit, where logrotate would cut only by chance.
+    """
+    archives = (Path(f"{path}.{number}") for number in range(1, limits.rotate_keep + 1))
+    return [
+        each
+        for each in archives
+        if each.is_file()
+        and abs(each.stat().st_size - limits.rotate_max_bytes) < select.PIPE_BUF
+        and parse_event_header(_read_first_line(each)).event
+    ]
+
+
+def _find_archives(path: Path, identities: list[str]) -> list[Path]:
+    """Return one archive for each identity that still has one, in that order. Raises OSError."""
+    pattern = re.compile(re.escape(path.name) + r"(?:\.gossipd)?\.([1-9][0-9]*)")
+    matches = filter(None, map(pattern.fullmatch, os.listdir(path.parent)))
+    candidates = defaultdict(list)
+    for found in sorted(matches, key=lambda each: int(each[1])):
+        if (archive := path.with_name(found[0])).is_file():
+            candidates[_identify_file(archive)].append(archive)
+    return [candidates[each].pop(0) for each in identities if candidates[each]]
+
+
+def _identify_file(path: Path) -> str:
+    """Return what survives a move to another disk: a hash of the first line, with its time and unique ID."""
+    if first_line := _read_first_line(path):
+        return hashlib.sha256(first_line).hexdigest()
+    return str(path.lstat().st_ino)  # it is empty, or the node may only write to it
+
+
+def _read_first_line(path: Path) -> bytes:
     with suppress(PermissionError), path.open("rb") as file:
-        first_line = file.readline(4096)
-    return f"{path.lstat().st_ino} {hashlib.sha256(first_line).hexdigest()}".encode()
+        return file.readline(65_536)
+    return b""
 
 
 def _name_temporary(path: Path) -> Path:
@@ -135,8 +180,9 @@ def _copy_permissions(old_fd: int, new_fd: int) -> None:
     its rights through an ACL entry, and the node's own group gets no more than other users.
     """
     old = os.fstat(old_fd)
-    with suppress(OSError):
-        os.fchown(new_fd, -1, old.st_gid)
+    if os.fstat(new_fd).st_gid != old.st_gid:  # a system call filter may kill the process for any fchown
+        with suppress(OSError):
+            os.fchown(new_fd, -1, old.st_gid)
     new = os.fstat(new_fd)
     mode = old.st_mode & 0o777
     if new.st_gid != old.st_gid:

@@ -22,6 +22,7 @@ from tests.unit.server.log.test_destinations import Clock, never
 
 SMALL = LogSettings(rotate_max_bytes=4096)
 FULL = b"x" * 4095 + b"\n"
+EVENT = b'{"event":"node_stopped"}\n'
 OLD_LIMITS = ("log.rotate_max_bytes=64 MiB", "log.rotate_max_age_s=7d", "log.rotate_keep=5")
 STRANGER = 4242  # a user and a group
 
@@ -79,8 +80,18 @@ def test_a_group_that_the_node_cannot_assign_keeps_its_access_and_no_other_gains
         assert [*struct.iter_unpack("<HHi", os.getxattr(path, "system.posix_acl_access")[4:])] == entries
 
 
-@pytest.mark.parametrize("umask", [0, 0o022, 0o077])
-def test_a_new_log_has_mode_0640_and_an_existing_one_keeps_its_mode(path: Path, umask: int) -> None:
+def test_a_log_of_the_nodes_own_group_is_rotated_without_fchown(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "fchown", fchown := Mock())
+    rotate(path)
+    fchown.assert_not_called()
+
+
+@pytest.mark.parametrize(("umask", "mode"), [(0, 0o640), (0o022, 0o640), (0o077, 0o600)])
+def test_a_new_log_has_at_most_mode_0640_and_an_existing_one_keeps_its_mode(
+    path: Path, umask: int, mode: int
+) -> None:
     path.chmod(0o604)
     previous = os.umask(umask)
     try:
@@ -89,7 +100,7 @@ def test_a_new_log_has_mode_0640_and_an_existing_one_keeps_its_mode(path: Path, 
     finally:
         os.umask(previous)
     modes = {each.name: each.stat().st_mode & 0o777 for each in path.parent.iterdir()}
-    assert modes == {"new": 0o640, "log": 0o604, "log.1": 0o604, ".log.rotated": 0o600}
+    assert modes == {"new": mode, "log": 0o604, "log.1": 0o604, ".log.rotated": 0o600}
 
 
 def fill_and_rotate(path: Path, number: int) -> None:
@@ -113,14 +124,18 @@ def test_rotation_deletes_only_its_own_archives_and_keeps_the_order(path: Path) 
     assert read_archives(path) == [b"4", b"3", b"month-1", b"month-2", b"month-3"]
 
 
+def read_first_words(path: Path) -> dict[str, bytes]:
+    return {each.name: each.read_bytes().split()[0] for each in path.parent.glob("log.*")}
+
+
 @pytest.mark.parametrize("make_archive", [os.rename, shutil.copy])
-def test_an_archive_that_logrotate_makes_between_two_rotations_stays(path: Path, make_archive) -> None:
+def test_once_logrotate_has_run_its_archives_keep_their_numbers(path: Path, make_archive) -> None:
     fill_and_rotate(path, 0)
     os.rename(f"{path}.1", f"{path}.2")
     make_archive(path, f"{path}.1")
     for number in range(1, 5):
         fill_and_rotate(path, number)
-    assert read_archives(path) == [b"4", b"3", b"new"]
+    assert read_first_words(path) == {"log.1": b"new", "log.gossipd.1": b"4", "log.gossipd.2": b"3"}
 
 
 def test_a_file_that_reuses_the_inode_of_an_own_archive_stays(path: Path) -> None:
@@ -128,7 +143,55 @@ def test_a_file_that_reuses_the_inode_of_an_own_archive_stays(path: Path) -> Non
     path.with_name("log.1").write_text("notes\n")
     for number in range(1, 4):
         fill_and_rotate(path, number)
-    assert read_archives(path) == [b"3", b"2", b"notes"]
+    assert sorted(read_first_words(path).values()) == [b"2", b"3", b"notes"]
+
+
+def test_archives_expire_after_a_move_to_another_disk(tmp_path: Path) -> None:
+    (tmp_path / "old").mkdir()
+    for number in range(2):
+        fill_and_rotate(tmp_path / "old/log", number)
+    shutil.copytree(tmp_path / "old", tmp_path / "new", copy_function=shutil.copy)
+    for number in range(2, 4):
+        fill_and_rotate(tmp_path / "new/log", number)
+    assert read_archives(tmp_path / "new/log") == [b"3", b"2"]
+
+
+@pytest.mark.parametrize(
+    ("number", "start", "size", "is_adopted"),
+    [(2, EVENT, 99_000, True), (3, EVENT, 99_000, False), (2, EVENT, 90_000, False), (2, b"", 99_000, False)],
+)
+def test_without_a_ledger_only_archives_that_were_cut_at_the_size_limit_expire(
+    path: Path, number: int, start: bytes, size: int, is_adopted: bool
+) -> None:
+    old = start.ljust(size, b"x")
+    path.with_name("log.1").write_bytes(EVENT.ljust(99_999, b"x"))
+    path.with_name(f"log.{number}").write_bytes(old)
+    path.write_bytes(25 * FULL)
+    with closing(LogFile(path, LogSettings(rotate_max_bytes=100_000, rotate_keep=2))) as file:
+        file.put([b"new\n"], never)
+    assert (old not in read_files(path.parent).values()) == is_adopted
+
+
+def test_a_log_that_cannot_be_renamed_syncs_once_and_leaves_logrotates_copy_alone(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    replace = os.replace
+
+    def replace_unless_mounted(source: Path, target: Path) -> None:
+        if source == path:
+            raise OSError(errno.EBUSY, "a bind mount")
+        replace(source, target)
+
+    monkeypatch.setattr(os, "replace", replace_unless_mounted)
+    monkeypatch.setattr(os, "fsync", fsync := Mock())
+    with closing(LogFile(path, LogSettings(rotate_max_bytes=4096, rotate_keep=1))) as file:
+        for _ in range(3):
+            file.put([b"new\n"], never)
+        assert fsync.call_count == 1
+        shutil.copy(path, f"{path}.1")
+        path.write_bytes(b"later\n" + FULL)
+        file.put([b"new\n"], never)
+    assert read_files(path.parent)["log.1"] == FULL + 3 * b"new\n"
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
