@@ -87,13 +87,28 @@ def exchange(
             raise RequestError(Stage.RECEIVER, "sent a response that is not HTTP") from error
         with closing(raw):
             if awaits_body and 200 <= raw.status < 300:
-                response, is_read = _read_body(raw, body_bytes_max, None)
-                is_whole = is_read or (connection.lent.is_at_limit and not response.is_body_broken)
-                response = response._replace(is_body_broken=not is_whole)
+                response, is_read = _await_body(raw, body_bytes_max, connection.lent)
             else:
                 wait_s = max(0.0, min(_BODY_WAIT_S, body_deadline - monotonic()))
                 response, is_read = _read_body(raw, body_bytes_max, wait_s)
             return response, is_read and not connection.is_closed
+
+
+def _await_body(raw: HTTPResponse, bytes_max: int, sock: BoundedSocket) -> tuple[Response, bool]:
+    """Like `_read_body`, but wait for the end of the body, and mark it as broken if it is cut off.
+
+    With neither a length nor chunks, only a close ends the body. A minimal server may send such a head and
+    keep the connection open, so there the body counts as empty unless it begins promptly.
+    """
+    start = b""
+    if raw.length_remaining is None and not raw.chunked:
+        response, is_read = _read_body(raw, 1, _BODY_WAIT_S)
+        start = response.body
+        if not start:
+            return response, is_read
+    response, is_read = _read_body(raw, bytes_max - len(start), None)
+    is_whole = is_read or (sock.is_at_limit and not response.is_body_broken)
+    return response._replace(body=start + response.body, is_body_broken=not is_whole), is_read
 
 
 def _read_body(raw: HTTPResponse, bytes_max: int, wait_s: float | None) -> tuple[Response, bool]:

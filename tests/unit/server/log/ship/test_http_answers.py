@@ -166,6 +166,8 @@ SIZED = OK + b"Content-Length: 2000000\r\n\r\n"
         pytest.param(CHUNKED + b"x" * 1_200_000, False, "", id="chunks above the limit"),
         pytest.param(SIZED + b"x" * 1_200_000, False, "", id="length above the limit"),
         pytest.param(OK + b"\r\nok", False, "", id="ended by the close"),
+        pytest.param(OK + b"\r\n<html>", False, "web page", id="page ended by the close"),
+        pytest.param(OK + b"\r\n", True, "", id="no length and no body"),
         pytest.param(CHUNKED + b"<html>" + b"x" * 1_200_000, False, "web page", id="page above the limit"),
         pytest.param(b"HTTP/1.1 260 status\r\n\r\ningestion blocked", False, "260 status", id="blocked Loki"),
         pytest.param(b"HTTP/1.1 429 Busy\r\n\r\nrate limit", False, "429 Busy: rate limit$", id="no advice"),
@@ -189,7 +191,7 @@ def test_only_a_complete_answer_of_success_is_a_delivery(
     collector.handle = reply
     with shipping_logs() as ship, closing(collector.server):
         url = f"{scheme}://{HOST}:{collector.server.server_port}/"
-        log = ship(tmp_path, url, ship_timeout_s=2.5 if stalls else 60.0)
+        log = ship(tmp_path, url, ship_timeout_s=2.5 if stalls and reason else 60.0)
         log.emit_numbered(1)
         wait_until(lambda: view(log).sent or log.reports, "the outcome")
         assert (view(log).sent, view(log).refused) == (0 if reason else 1, 0)
