@@ -12,6 +12,7 @@ Insert the processor before the renderer, which comes last, and add the key to t
 - A line is printable ASCII whatever a peer sent, so it cannot forge other lines or control a terminal.
 - structlog's global configuration is not used, because the demo runs many nodes in one process.
 - Repeats and floods are rate-limited, and counted (`repeats.py`).
+- The text of a user event or query is withheld, but two queries with different texts are no repeats.
 - An event that no destination wants costs one dictionary lookup and uses no line number.
 """
 
@@ -36,6 +37,7 @@ from gossip.common.util.terminal import json_escape
 from gossip.core.events import Event, get_log_level, to_json_fields
 from gossip.core.settings import LEVELS, Level, LogSettings, Module, parse_log_levels
 from gossip.core.text import replace_surrogates
+from gossip.core.user_messages import withhold_text
 from gossip.core.wire.address import Address
 from gossip.server.log.catalogue import CATALOGUE, EventSpec
 from gossip.server.log.repeats import RepeatLimiter
@@ -239,7 +241,7 @@ class NodeLog:
     def _write(self, spec: EventSpec, event: Event, repeated: int | None = None) -> None:
         level = get_log_level(event)
         self._output.is_verbose = self._log.is_verbose(spec.module, level)
-        getattr(self._logger, level)(spec.name, _event=event, repeated=repeated)
+        getattr(self._logger, level)(spec.name, _event=withhold_text(event), repeated=repeated)
 
     def _add_id(self, _: object, __: str, event_dict: EventDict) -> EventDict:
         """Processor: give the line its `id`, with the next line number."""

@@ -83,8 +83,8 @@ def test_only_features_and_the_debug_level_get_the_text_of_a_message(
     message = kind(node.address, "rotate", "Zq7é")
     node.daemon.emit(message)
     assert message in delivered
-    assert node.log.of_type(kind) == [kind(node.address, "rotate", "…", 5)]
-    assert [event.level for event in node.log.events if "Zq7" in str(event)] == ["debug"]
+    assert node.log.of_type(kind) == [message], "the log compares the text before withholding it"
+    assert [(each.level, each.text) for each in node.log.of_type(ev.MessageText)] == [("debug", "Zq7é")]
     assert watched and "Zq7" not in f"{watched} {[*node.daemon.history]}"
 
 

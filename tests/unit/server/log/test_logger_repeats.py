@@ -2,15 +2,27 @@
 
 from __future__ import annotations
 
+import json
 from math import inf
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.core.events import Event, HookFailed, MemberAdded, MemberDescribed, PullFailed, StateChanged
+from gossip.core.events import (
+    Event,
+    HookFailed,
+    MemberAdded,
+    MemberDescribed,
+    PullFailed,
+    QueryReceived,
+    StateChanged,
+    UserEventReceived,
+)
 from gossip.core.wire.address import Address
 from gossip.server.log.catalogue import CATALOGUE
+from gossip.server.log.logger import EventLog
 from gossip.server.log.repeats import RepeatLimiter
 from gossip.server.net.tls.errors import TlsReason
 from gossip.server.net.tls.events import TlsRefused
@@ -68,6 +80,16 @@ def test_a_hundred_different_events_are_all_written(make) -> None:
     events = [make(step) for step in range(100)]
     assert all(map(log.offer, events))
     assert log.lines == [(event, None) for event in events]
+
+
+@pytest.mark.parametrize("kind", [QueryReceived, UserEventReceived])
+def test_a_messages_text_is_compared_but_not_written(kind) -> None:
+    writer = Mock()
+    log = EventLog(writer, "info", sampling=(10.0, 1, 8), call_later=Mock()).bind("127.0.0.1:5001")
+    for text in ("é1", "é2", "é3"):
+        log.emit(kind(MEMBER, "deploy", text))
+    lines = [json.loads(call.args[0]) for call in writer.write.call_args_list]
+    assert [(line["text"], line["bytes"]) for line in lines] == 3 * [("…", 3)]
 
 
 def test_a_change_of_every_member_in_a_large_cluster_is_written() -> None:
