@@ -94,10 +94,10 @@ def rotate_files(path: Path, fd: int, limits: LogSettings) -> None:
         own = _find_archives(path, recorded[2:])
     else:
         own = _find_archives(path, recorded[1:])
-    kept = own[: limits.rotate_keep - 1]
-    for expired in own[len(kept) :]:  # first, because the ledger needs room on a full disk
+    retained = own[: limits.rotate_keep - 1]
+    for expired in own[len(retained) :]:  # first, because the ledger needs room on a full disk
         expired.unlink()
-    entries = [header, *map(_identify_file, [path, *kept])]
+    entries = [header, *map(_identify_file, [path, *retained])]
     if entries != recorded:
         with replace_atomically(ledger, _name_temporary(path), 0o600) as file:
             file.write("\n".join(entries).encode())
@@ -105,7 +105,7 @@ def rotate_files(path: Path, fd: int, limits: LogSettings) -> None:
                 _copy_permissions(fd, file.fileno())
     series = str(path)
     newest = Path(f"{path}.1")
-    if recorded and newest.exists() and newest not in kept:
+    if recorded and newest.exists() and newest not in retained:
         series += ".gossipd"
     free = next(number for number in count(1) if not os.path.lexists(f"{series}.{number}"))
     for number in range(free, 1, -1):
