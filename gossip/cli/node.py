@@ -344,6 +344,8 @@ def _load_node_settings(args: argparse.Namespace, *, may_wait: bool) -> tuple[Se
     except PartialConfigError as error:
         from gossip.server.check_config import add_host_faults
 
+        if args.reads_default_file:  # `doctor` reports on the files that the user named
+            error.files = ()
         raise add_host_faults(error) from None
 
 

@@ -49,8 +49,12 @@ _URL_PARTS = re.compile(
     r"(\s*([\w+]+)://(?:…@)?(?:[\w.${}-]*|\[[^]]*\])(?::\d+)?(?![^/?#]))([^#]*)(.*)", re.DOTALL
 )
 _SCHEME = re.compile(r"\s*+(?!(?i:exec):)[\w+]+:/+")
-# A hook's events, and the first word after them. In `exec:PGPASSWORD=x psql`, that word ends at the `=`.
-_PROGRAM = re.compile(r"\s*(?:(?i:exec:)|(?:member|user|query|\*)[^\s/=]*\s*=)?\s*[^\s=]*")
+# A hook's events, and the next shell word. In `exec:PGPASSWORD=x psql`, that word ends at the `=`.
+_PROGRAM = re.compile(
+    r"\s*(?:(?i:exec:)|(?:member|user|query|\*)[^\s/=]*\s*=)?\s*"
+    r"""(?:'[^'=]*'|"[^"=]*"|\\.|[^\s='"])*"""
+)
+_MISTYPED_URL = re.compile(r"\s*(?:\w+;?//|[\w.-]+:\d+/|[\d.]{7,}/)(?=.)")  # htp//host/…, or host:80/…
 _registered_secrets: list[str] = []
 
 
@@ -75,7 +79,8 @@ def redact_command_or_url(text: str) -> str:
         return redact_secrets(text)
     scheme = _SCHEME.match(text)
     if scheme is None:
-        return redact_command(text)
+        mistyped = _MISTYPED_URL.match(text)
+        return f"{mistyped[0]}…" if mistyped else redact_command(text)
     text = redact_secrets(text)
     url = _URL_PARTS.fullmatch(text)
     if url is None:  # what stands in place of the host and port may be a password

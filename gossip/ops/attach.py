@@ -15,7 +15,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from gossip.common.config.loader import default_file_path, load_settings
+from gossip.common.config.loader import PartialConfigError, default_file_path, load_settings
 from gossip.common.control.client import ControlClient, open_client
 from gossip.common.control.progress import progress_note
 from gossip.common.control.sockets import SocketError
@@ -82,7 +82,10 @@ def _open_shell(target: str | None, only: str = "") -> int:
     from gossip.features.shell.prompt import Prompt
     from gossip.features.shell.remote import RemoteShell
 
-    defaults = load_settings(default_file_path()).shell
+    try:
+        defaults = load_settings(default_file_path()).shell
+    except PartialConfigError as error:  # this shell may lack the node's variables
+        defaults = error.settings.shell
     try:
         with progress_note(lambda: f"waiting for {target or 'the node'} to respond"):
             client = open_client(target)

@@ -7,9 +7,11 @@ owns the shell and the other features. The process ends when any node stops.
 from __future__ import annotations
 
 import gc
+import math
 import os
 import signal
 import sys
+import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
@@ -24,6 +26,7 @@ from gossip.common.util.disk import limit_disk_waits
 from gossip.common.util.program import program_command
 from gossip.common.util.system import raise_open_files_limit
 from gossip.common.util.terminal import print_error, print_lines_to
+from gossip.common.util.termination import limit_grace_periods
 from gossip.core.events import Event
 from gossip.core.settings import Settings, parse_log_levels
 from gossip.core.text import printable
@@ -369,6 +372,7 @@ def _start_daemons(
     Each started node is appended to `started`, and is shut down with `opened`, even after a StartError.
     """
     opened.enter_context(daemons[0].supervisor.reporting_crashes())
+    opened.callback(limit_grace_periods, math.inf)
     opened.callback(_shut_down, started)  # in case a later step fails
     for daemon in daemons:
         opened.callback(daemon.features.close)
@@ -388,6 +392,9 @@ def _shut_down(daemons: Sequence[Daemon]) -> None:
     """Shut all nodes down concurrently, and wait for them. Nodes that are already down are unaffected."""
     for daemon in daemons:
         daemon.stop()
+    if daemons and daemons[0].shutdown_deadline is None:
+        # Hooks, checks and alert programs must be gone in time for the last events to be shipped.
+        limit_grace_periods(time.monotonic() + daemons[0].config.current.node.shutdown_s * 0.75)
     gevent.joinall([gevent.spawn(daemon.shut_down) for daemon in daemons], raise_error=True)
 
 

@@ -93,13 +93,13 @@ class StartFaultsError(ConfigError):
     exit_status = 1
 
 
-def add_host_faults(error: PartialConfigError) -> ConfigError:
+def add_host_faults(error: PartialConfigError) -> PartialConfigError:
     """Return an error with the problems of `error`, and the faults of the settings that are valid."""
     checks = error.settings.checks
     runnable = {name: check for name, check in checks.items() if "run" in as_check_table(check)}
     # The address was chosen without the seeds, so it may not be the one that a certificate must cover.
     faults = _list_faults(replace(error.settings, checks=runnable), error.invalid_keys, has_own_ip=False)
-    return ConfigError(*error.problems, *faults)
+    return PartialConfigError([*error.problems, *faults], error.settings, error.invalid_keys, error.files)
 
 
 def _list_faults(

@@ -14,6 +14,7 @@ from functools import partial
 from ipaddress import ip_address
 from itertools import combinations
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from gossip.common.config.checks import parse_check, parse_fallback_check
 from gossip.common.config.data_dir import make_private_directory
@@ -90,10 +91,13 @@ def find_runtime_faults(settings: Settings) -> Iterator[str]:
     """
     for sink in map(parse_sink, settings.log.sinks):
         yield from _find_sink_faults(sink)
+        if sink.is_http:
+            yield from _check_proxy("log.sinks", sink.http_url)
     for text in settings.hooks.run:
         yield from _check_program("hooks.run", text, parse_hook(text).program)
     for receiver in map(parse_receiver, settings.notify.urls):
         yield from _check_program("notify.urls", receiver.name, receiver.program)
+        yield from _check_proxy("notify.urls", receiver.url)
     for name, check in resolve_checks(settings.checks, settings.health).items():
         key = f"checks.{abbreviate(name)}"
         spec = parse_check(check.run)
@@ -103,6 +107,22 @@ def find_runtime_faults(settings: Settings) -> Iterator[str]:
     for name, service in settings.services.items():
         if (url := service.get("fallback_check")) and (ca_file := parse_fallback_check(url).ca_file):
             yield from _check(f"services.{name}.fallback_check, option ca", ca_file, _ca_problem)
+
+
+def _check_proxy(setting: str, url: str) -> Iterator[str]:
+    """Yield a line if the environment names a proxy for `url` that gossipd cannot use, such as SOCKS."""
+    parts = urlsplit(url)
+    if parts.scheme != "https" or not parts.hostname:
+        return
+    from gossip.server.net.outbound.http_proxy import find_proxy  # urllib.request is slow to import
+
+    try:
+        find_proxy(parts.hostname, parts.port or 443)
+    except ValueError as error:
+        yield (
+            f"{setting}: {parts.hostname} cannot be reached, because https_proxy or all_proxy is "
+            f"unusable: {error}; name an HTTP proxy in https_proxy, or list the host in no_proxy"
+        )
 
 
 def create_own_directories(settings: Settings) -> None:

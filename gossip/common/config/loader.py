@@ -181,12 +181,16 @@ class PartialConfigError(ConfigError):
     """All files could be read, but some values are invalid.
 
     `settings` has the others, for further checks. `invalid_keys` are the settings that lack their value.
+    `files` were read.
     """
 
-    def __init__(self, problems: Sequence[str], settings: Settings, invalid_keys: Collection[str]) -> None:
+    def __init__(
+        self, problems: Sequence[str], settings: Settings, invalid_keys: Collection[str], files: Sequence[str]
+    ) -> None:
         super().__init__(*problems)
         self.settings = settings
         self.invalid_keys = invalid_keys
+        self.files = files
 
 
 def default_file_path() -> str:
@@ -256,7 +260,7 @@ def load_config(
     awaited_keys = _apply_listen_rules(merged, rules, choose_addresses or ListenRule.find_addresses)
     settings = with_values(Settings(), merged.values.items())
     if errors := [*merged.errors, *_describe_conflicts(settings, merged.where, merged.invalid_keys)]:
-        raise PartialConfigError(errors, settings, {*merged.invalid_keys, *awaited_keys})
+        raise PartialConfigError(errors, settings, {*merged.invalid_keys, *awaited_keys}, merged.files)
     warnings = [*dict.fromkeys(merged.warnings)]
     return LoadedConfig(
         settings, merged.origins, warnings, rules, awaited_keys, merged.files, frozenset(blank_files)
@@ -462,7 +466,13 @@ def redact_given(key: str, value: object) -> object:
 
     Errors about a reload reach the log and `status`, and a faulty command still has its password.
     """
-    if not key.startswith(_COMMAND_PREFIXES) or key.rpartition(".")[2] in _PUBLIC_KEYS | {"accept_from"}:
+    if key.rpartition(".")[2] in _PUBLIC_KEYS | {"accept_from"}:
+        return value
+    if not key.startswith(_COMMAND_PREFIXES):
+        if isinstance(value, Mapping) and key in SETTINGS:
+            return {name: redact_given(f"{key}.{name}", item) for name, item in value.items()}
+        if isinstance(value, list) and key not in SETTINGS:  # such as `urls`, appended after [tags]
+            return [redact_command_or_url(item) if isinstance(item, str) else item for item in value]
         return value
     if isinstance(value, str):
         return redact_command_or_url(value)

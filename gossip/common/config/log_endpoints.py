@@ -249,8 +249,8 @@ def suggest_location(sink: Sink, location: str) -> str:
             f"check the address and the credentials in log.sinks: {redact_secrets(url.geturl())} "
             "may be a sign-in page, or the collector's new address"
         )
-    sink = replace(sink, port=moved.port, target=moved.target)
-    return f"its address in log.sinks should be {format_url(change_tls(sink, is_tls=moved.is_tls))}"
+    fixed = change_tls(replace(sink, port=moved.port, target=moved.target), is_tls=moved.is_tls)
+    return f"its address in log.sinks should be {format_url(fixed, given=sink)}"
 
 
 def _format_with_tls(sink: Sink) -> str:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from typing import Final, Literal
-from urllib.parse import SplitResult
+from urllib.parse import SplitResult, unquote
 
 from msgspec import Struct
 
@@ -23,6 +23,7 @@ _RECEIVER_EXPECTED: Final = "expected the URL of a webhook, ntfy+https://HOST/TO
 _SCHEMES: Final = ("http", "https", "ntfy+http", "ntfy+https")
 _HEADER_OPTION: Final = re.compile(r"[#&]header=[^&]*")  # the only part of a URL that may contain spaces
 _LIKE_OPTION: Final = re.compile(r"[=:]")  # unlike a note such as `#ops-channel`
+_EMPTY_HEADER: Final = re.compile(r"header=[\w-]+: *")  # what `${TOKEN:-}` leaves without a token
 _DISCORD: Final = re.compile(r"(?:(?:canary|ptb)\.)?discord(?:app)?\.com\.?")
 _TEAMS: Final = re.compile(r"(?:.+\.)?(?:logic\.azure|api\.powerplatform|api\.powerautomate)\.com\.?")
 # Government and Chinese tenants of Teams have other domains, but the same path.
@@ -59,7 +60,7 @@ def parse_receiver(text: str) -> ReceiverSpec:
     kind, endpoint = _find_endpoint(url._replace(fragment=""))
     headers = []
     for number, item in enumerate(url.fragment.split("&"), 1):
-        if not _LIKE_OPTION.search(item):
+        if not _LIKE_OPTION.search(item) or _EMPTY_HEADER.fullmatch(unquote(item)):
             continue
         try:
             name, value = parse_header_option(item)

@@ -6,8 +6,9 @@ A new scheme is none either, because schemes differ in their options, and in the
 
 from __future__ import annotations
 
+import re
 from typing import Final
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 from msgspec.structs import replace
 
@@ -16,6 +17,24 @@ from gossip.core.redaction import redact_secrets
 from gossip.core.sink_schemes import SCHEMES, SinkFormat, name_scheme
 
 _HIDDEN: Final = "…"
+# The segments of collectors' well-known endpoints. Any other segment of a path may be a token.
+_ENDPOINT_SEGMENT: Final = re.compile(
+    r"v[12]|1\.0|_?(?:bulk|json|multi|otlp)|api|collector|events?|gossipd|hec|ingest|inputs?|insert|jsonline"
+    r"|logs?|loki|opentelemetry|push|raw|services|"
+)
+_TOKEN_MIN_CHARS: Final = 8
+
+
+def hide_path(sink: Sink, text: str) -> str:
+    """Return `text` without the segments of the sink's path, except those of well-known endpoints."""
+    segments = {*sink.path.split("/"), *unquote(sink.path).split("/")}
+    for segment in sorted(segments, key=len, reverse=True):
+        if not _ENDPOINT_SEGMENT.fullmatch(segment):
+            pattern = re.escape(segment)
+            if len(segment) < _TOKEN_MIN_CHARS:  # outside a path, `in` is an ordinary word
+                pattern = rf"(?:(?<=/)(?<!://)|(?<=%2[Ff])){pattern}(?![\w-]|%(?!2[Ff]))"
+            text = re.sub(pattern, _HIDDEN, text)
+    return text
 
 
 def format_option(sink: Sink, option: str) -> str:
@@ -47,18 +66,21 @@ def change_tls(sink: Sink, *, is_tls: bool) -> Sink:
     return change_scheme(sink, name_scheme(sink.format, sink.scheme.transport, is_tls=is_tls))
 
 
-def format_url(sink: Sink, added_query: str = "") -> str:
+def format_url(sink: Sink, added_query: str = "", *, given: Sink | None = None) -> str:
     """Return a collector's whole URL, followed by remarks on what had to be left out.
 
     A word always follows the URL, because a full stop or a semicolon would be copied with it.
     `added_query` has further parameters for the collector. Unlike the sink's own, their values are shown.
+    `given` is the configured sink, if a redirect has changed the path. The new segments are then shown.
     """
     host = f"[{sink.host}]" if ":" in sink.host else sink.host
     user = f"{_HIDDEN}@" if sink.user_and_password else ""
     port = "" if sink.port == sink.scheme.default_port else f":{sink.port}"
     target = sink.target if sink.scheme.options_mark == "#" else sink.path
     # Whatever the new scheme, a path may come from an `http` sink, and hold its token.
-    location = redact_secrets(f"http://{host}{port}{target}").removeprefix("http://")
+    location = redact_secrets(f"http://{host}{port}{hide_path(given or sink, target)}").removeprefix(
+        "http://"
+    )
     url = f"{sink.kind}://{user}{location}"
     if added_query:
         url += ("&" if "?" in location else "?") + added_query

@@ -128,8 +128,11 @@ class Expansion:
     room: how many more characters the variables of this file may yield.
     """
 
-    def __init__(self, key: str, value: object, room: int = SETTINGS_MAX) -> None:
+    def __init__(
+        self, key: str, value: object, room: int = SETTINGS_MAX, environment: Mapping[str, str] = os.environ
+    ) -> None:
         self._key = key
+        self._environment = environment
         self.names: list[str] = []
         self.problems: list[str] = []
         self.error = ""
@@ -226,7 +229,7 @@ class Expansion:
             yield "${"
             return
         self.names.append(name)
-        value = os.environ.get(name)
+        value = self._environment.get(name)
         if not value and name == "HOSTNAME":  # shells set it, but do not export it
             value = socket.gethostname()
         if value:
@@ -249,6 +252,12 @@ class Expansion:
     def _fail(self, error: str) -> None:
         self.error = self.error or error
         self.problems.append(error)
+
+
+def find_syntax_error(key: str, value: object) -> str:
+    """Return the `Expansion.error` that a setting has even if all its variables are set, or ""."""
+    names = re.findall(r"\w+", str(value))
+    return Expansion(key, value, environment=dict.fromkeys(names, _PLACEHOLDER)).error
 
 
 class Variable(NamedTuple):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import signal
 from collections.abc import Callable
@@ -12,6 +13,13 @@ from time import monotonic
 GRACE_S = 1.0  # short, because the verdict of a health check and the leave of a stopping node wait for it
 LONG_GRACE_S = 3.0  # for programs that change the host, such as hooks
 _POLL_S = 0.05
+_stop_deadline = math.inf
+
+
+def limit_grace_periods(deadline: float) -> None:
+    """End all grace periods of this process by the monotonic `deadline`, also those that have begun."""
+    global _stop_deadline
+    _stop_deadline = deadline
 
 
 def terminate_group(
@@ -26,8 +34,10 @@ def terminate_group(
     with suppress(PermissionError, ProcessLookupError):  # it runs as another user, or has exited
         os.killpg(leader, signal.SIGTERM)
         os.killpg(leader, signal.SIGCONT)  # a stopped process handles no signal
-        while monotonic() < deadline and (not has_ended() or _has_running_process(leader)):
+        while not has_ended() or _has_running_process(leader):
             sleep(_POLL_S)
+            if monotonic() >= min(deadline, _stop_deadline):
+                return
 
 
 def _has_running_process(group: int) -> bool:

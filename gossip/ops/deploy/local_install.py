@@ -84,7 +84,7 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     plan = prepare_settings(args, target, credential)
     check_installation(plan, credential, args.secret, target)
     # The settings file is no sign of an installation, because operators write it beforehand.
-    if plan.is_open_by_default and not target.exists(layout.DATA_DIR):
+    if plan.is_open and not (plan.has_chosen_mode or target.exists(layout.DATA_DIR)):
         raise ConfigError(_OPEN_REFUSAL)
     settings = plan.settings
     target.unlisted_keys = plan.unlisted_keys
@@ -162,10 +162,10 @@ def _run_service(action: str, settings: Settings, target: InstallTarget, watched
 
 def _warn_about_settings(plan: PlannedSettings, *, is_being_secured: bool) -> None:
     settings = plan.settings
-    for warning in find_setting_warnings(settings):
+    for warning in (*plan.warnings, *find_setting_warnings(settings)):
         _print_line(WARNING_PREFIX + warning)
     is_half_secured = settings.tls.mode == "prefer" and not (is_being_secured or settings.gossip.allow)
-    if plan.is_open_by_default or is_half_secured:
+    if plan.is_open or is_half_secured:
         option = "--set tls.mode=require" if is_half_secured else "--secret"
         _print_line(
             f"{WARNING_PREFIX}anyone who can reach this node can join; secure the cluster with {option}"

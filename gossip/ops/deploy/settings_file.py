@@ -33,7 +33,7 @@ from gossip.common.config.loader import (
     validate_setting,
 )
 from gossip.common.config.setting_types import WILDCARD
-from gossip.common.config.variables import Expansion
+from gossip.common.config.variables import Expansion, find_syntax_error
 from gossip.common.util.formatting import abbreviate
 from gossip.common.util.manifest import ORIGINALS_DIR
 from gossip.common.util.text_file import SECRET_MAX, SETTINGS_MAX, UnreadableError, read_text
@@ -61,7 +61,8 @@ _DATA_DIR_COMMENT: Final = (
     f'# data_dir = "{layout.DATA_DIR}"  # set by the systemd unit, which overrides this file.\n'
     "# Enable that line if log.sinks names a collector: `install` and `--check-config` do not read the unit."
 )
-_ADMISSION_KEYS: Final = ("tls.secret", *CERTIFICATE_KEYS, "gossip.allow")
+# Up to 0.16.0, `gossipd settings` printed this comment and then `mode = "off"`, which nobody chose.
+_COPIED_MODE: Final = re.compile(r'^# "off": plain text\.\n(?:#.*\n)*mode = "off"', re.MULTILINE)
 _PREFER: Final = re.compile(r"""^[^#\n]*\bmode["']?\s*=\s*(["'])prefer\1.*""", re.MULTILINE)
 
 
@@ -75,7 +76,9 @@ class PlannedSettings(NamedTuple):
     unknown_keys: set[str]  # their values are not known until the service starts
     seeds: Seeds
     unlisted_keys: list[str]  # the tags, checks and services in the file that no argument names
-    is_open_by_default: bool  # other hosts could join, and no setting says that they may
+    is_open: bool  # any host could join, and the command line does not ask for that
+    has_chosen_mode: bool  # the file sets `tls.mode`, and not just as a copy of the defaults
+    warnings: list[str]  # about variables that the service may lack
 
 
 def prepare_settings(
@@ -109,8 +112,12 @@ def prepare_settings(
     except UnreadableError as error:
         raise ConfigError(f"{path}: {error}") from None
     after = _parse_flat(text)
+    environment = systemd_unit.read_service_environment() if target.is_live_system else None
+    warnings = _check_variables(after, environment)
     # The service may have variables that this process lacks, so such values cannot be checked here.
-    expansions = {key: Expansion(key, value) for key, value in after.items()}
+    expansions = {
+        key: Expansion(key, value, environment=environment or os.environ) for key, value in after.items()
+    }
     known = {key: (layout.SETTINGS_FILE, each.value) for key, each in expansions.items() if not each.problems}
     chooser = ListenRule.find_addresses if target.is_live_system else None
     loaded = load_config(options=known, choose_addresses=chooser)
@@ -144,25 +151,54 @@ def prepare_settings(
     if args.dry_run and target.is_live_system and not after.get("node.listen"):
         address = advertised_address(settings)
         changes.append(f"the node detects its address at every start (currently {address})")
-    is_open = _is_open_by_default(after, settings, unknown_keys)
     return PlannedSettings(
-        text, settings, changes, changed, unknown_keys, seeds, _find_unlisted(after, given), is_open
+        text=text,
+        settings=settings,
+        changes=changes,
+        changed_keys=changed,
+        unknown_keys=unknown_keys,
+        seeds=seeds,
+        unlisted_keys=_find_unlisted(after, given),
+        is_open=not has_explicit_mode and _is_open(after, settings, unknown_keys),
+        has_chosen_mode="tls.mode" in after and not _COPIED_MODE.search(text),
+        warnings=warnings,
     )
+
+
+def _check_variables(values: Mapping[str, object], environment: Mapping[str, str] | None) -> list[str]:
+    """Raise ConfigError if the service could not expand `values`. Return warnings if that is uncertain.
+
+    `environment` is that of the running service, or None if it is unknown.
+    """
+    errors = []
+    warnings = []
+    for key, value in values.items():
+        where = f"{layout.SETTINGS_FILE}: {abbreviate(key)}"
+        if error := find_syntax_error(key, value):
+            errors.append(f"{where}: {error}")
+        elif error := Expansion(key, value, environment=environment or {}).error:
+            if environment is None:
+                warnings.append(f"{where}: the service will not start if {error}")
+            else:
+                errors.append(f"{where}: in the running service, {error}; if you just set it, restart first")
+    if errors:
+        raise ConfigError(*errors)
+    return warnings
 
 
 def _uses_tls(values: Mapping[str, object]) -> bool:
     """Return whether the `values` of a settings file turn TLS on, by a mode or by implication."""
-    mode = values.get("tls.mode", "require" if values.get("tls.cert") else "off")
+    mode = values.get("tls.mode", "require" if any(map(values.get, CERTIFICATE_KEYS)) else "off")
     return mode != "off" or bool(values.get("tls.secret"))
 
 
-def _is_open_by_default(values: Mapping[str, object], settings: Settings, unknown: Collection[str]) -> bool:
+def _is_open(values: Mapping[str, object], settings: Settings, unknown: Collection[str]) -> bool:
     """Return whether other hosts could join because the file's `values` do not say who may.
 
     The file decides, not `settings`: those may have a secret from this shell's environment, which the service
     lacks. An unknown `node.listen` is loopback in `settings`, but only as a placeholder.
     """
-    if "tls.mode" in values or any(values.get(key) for key in _ADMISSION_KEYS):
+    if _uses_tls(values) or values.get("gossip.allow"):
         return False
     return "node.listen" in unknown or not advertised_address(settings).is_loopback
 

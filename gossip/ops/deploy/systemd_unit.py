@@ -16,6 +16,7 @@ from gossip.common.control.client import ControlClient, run_json_command
 from gossip.common.control.rows import MemberRow
 from gossip.common.control.sockets import SERVICE_SOCKET, SocketError, connect
 from gossip.common.presentation.outage_text import list_names
+from gossip.common.util.process_environment import read_environment
 from gossip.core.settings import Settings
 from gossip.core.text import printable
 from gossip.core.wire.address import Address, split_host_port
@@ -46,6 +47,14 @@ def has_systemd() -> bool:
 def active_state() -> str:
     """Return the unit's ActiveState, such as "active", "activating" or "failed"."""
     return _unit_property("ActiveState")
+
+
+def read_service_environment() -> dict[str, str] | None:
+    """Return the variables of the running service, or None if it is not running or they cannot be read."""
+    if has_systemd():
+        with suppress(DeployError, ValueError):
+            return read_environment(int(_unit_property("MainPID")))
+    return None
 
 
 def _unit_property(name: str) -> str:

@@ -26,7 +26,13 @@ from gevent import socket
 
 from gossip.common.config.files import ConfigPaths
 from gossip.common.config.lint import find_setting_warnings
-from gossip.common.config.loader import ConfigError, advertised_address, load_settings, with_values
+from gossip.common.config.loader import (
+    ConfigError,
+    PartialConfigError,
+    advertised_address,
+    load_settings,
+    with_values,
+)
 from gossip.common.config.sinks import needs_spool
 from gossip.common.control.client import LIVE_STATUSES, ControlClient, InvalidRequestError, run_json_command
 from gossip.common.control.progress import progress_note
@@ -110,6 +116,7 @@ _MEMBERS_NAMED = 5
 _CLOCK_TOLERANCE_S = 5  # a timestamp may be some seconds ahead after several changes in one second
 _MTIME_TOLERANCE_S = 86_400  # another time zone can put file times this far in the future
 _DATA_BYTES = 64 * 1024 * 1024  # several times the space that 10,000 members need
+_DISPLAYED_ONLY = ("checks.", "services.", "hooks.run")  # a node shows these in a form that does not parse
 _REDACTED_URL_SETTINGS = {"log.sinks", "notify.urls"}
 _ISOLATING_KINDS = ("clock_skew", "certificate", *LOSS_KINDS)
 # The problems that a finding with this topic and severity replaces, because the doctor's test says more.
@@ -192,12 +199,19 @@ def main(argv: Sequence[str], load_planned: PlannedLoader) -> int:
         args.socket = options[0]
         options = []
     with progress_note(lambda: "contacting members and the seeds in node.join"), ExitStack() as stack:
-        planned, sources = (Settings(), _NO_SOURCES) if args.socket else load_planned(options)
+        invalid = None
+        try:
+            planned, sources = (Settings(), _NO_SOURCES) if args.socket else load_planned(options)
+        except PartialConfigError as error:  # this shell may lack the variables of a node that runs
+            invalid = error
+            planned, sources = error.settings, SettingsSources(error.files)
         stack.enter_context(limit_disk_waits())  # only now, because the settings may come from a slow pipe
         named_files = (
             [] if sources.is_default else [Path(expand_path(file)).absolute() for file in sources.files]
         )
         settings, running, stopped = _find_node(parser, args.socket, planned, options)
+        if invalid is not None and (running is None or (options and _may_be_other_node(invalid))):
+            raise invalid
         # The pipe that a running node has read has no writer any more, unless the options provide one.
         if running is None or _names_tls_file(options, settings):
             stack.enter_context(awaiting_pipes())
@@ -216,6 +230,11 @@ def main(argv: Sequence[str], load_planned: PlannedLoader) -> int:
         for_text = omit_older_losses(findings, (running and running.problems) or ())
         print_lines(_format_report(own, running, for_text))
     return int(any(finding.severity == "fail" for finding in findings))
+
+
+def _may_be_other_node(invalid: PartialConfigError) -> bool:
+    """Return whether the node was found at a default address, because the configured one is invalid."""
+    return not {"node.listen", "node.advertise", "control.socket"}.isdisjoint(invalid.invalid_keys)
 
 
 def _names_tls_file(options: Sequence[str], settings: Settings) -> bool:
@@ -259,12 +278,11 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
     """Read a node's current settings and status over its control socket."""
     changed = run_json_command(node, "set --changed --json")
     values = {
-        row["setting"]: row["value"]
-        for row in changed
-        if not row["setting"].startswith(("checks.", "services."))  # only displayed forms, which do not parse
+        row["setting"]: row["value"] for row in changed if not row["setting"].startswith(_DISPLAYED_ONLY)
     }
     for key in _REDACTED_URL_SETTINGS & values.keys():  # redacted URLs would be invalid or duplicates
-        values[key] = [url.replace("…", f"x{nth}") for nth, url in enumerate(values[key])]
+        urls = ("exec:true …" if url.startswith("exec:") else url for url in values[key])  # only counted
+        values[key] = [url.replace("…", f"x{nth}") for nth, url in enumerate(urls)]
     trial_save_error = ""
     fallback_failures = {}
     with suppress(InvalidRequestError):  # an older version

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
-from pathlib import Path
 from typing import Final
+
+from gossip.common.util.process_environment import read_environment
 
 _NAMES: Final = ("https_proxy", "all_proxy", "no_proxy")  # in either case
 
@@ -14,12 +15,11 @@ def adopt_proxy_variables(pid: int) -> None:
 
     They stay as they are if that environment cannot be read, as without /proc or as another user.
     """
-    try:
-        entries = os.fsdecode(Path(f"/proc/{pid}/environ").read_bytes()).split("\0")
-    except OSError:
+    environment = read_environment(pid)
+    if environment is None:
         return
     for name in [name for name in os.environ if name.lower() in _NAMES]:
         del os.environ[name]
-    for name, _, value in (entry.partition("=") for entry in entries):
+    for name, value in environment.items():
         if name.lower() in _NAMES:
             os.environ[name] = value

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from gossip.common.addressing.own_address import route_source
 from gossip.common.util.exhaustion import exhausted_resource
 from gossip.core.effects import ReplyStep
 from gossip.core.events import ClientRefused
@@ -87,8 +88,12 @@ class Listeners:
 
     def _reply(self, client_ip: str, request: bytes) -> bytes | Iterator[ReplyStep] | None:
         """Return the core's reply to a request line, or None if the line opens a stream or query."""
+        is_allowed = self._node.membership.allows_client(client_ip)
+        if not is_allowed and route_source(client_ip) == client_ip:
+            # The client is at another IP of this host. The core knows only the IPs in the settings.
+            return self._node.reply_to("127.0.0.1", request, now())
         reply = self._node.reply_to(client_ip, request, now())
-        if reply == b"" and not self._node.membership.allows_client(client_ip):
+        if reply == b"" and request and not is_allowed:  # a port monitor sends nothing
             self._supervisor.emit(ClientRefused(client_ip, "not_allowed"))
         return reply
 

@@ -2,8 +2,9 @@
 
 from unittest.mock import Mock
 
+from gossip.common.control.sockets import SocketError
 from gossip.core.settings import ShellSettings
-from gossip.ops.attach import _adopt_shell_settings
+from gossip.ops.attach import _adopt_shell_settings, _open_shell
 from tests.support.processes import GOSSIPD, HeadlessNode, free_ports, settings
 from tests.support.terminal.emulator import Terminal
 
@@ -32,3 +33,11 @@ def test_only_a_node_of_the_same_user_chooses_the_file():
     assert _adopt_shell_settings(client, own) == ShellSettings("/srv/h", "vi", complete_while_typing=False)
     client.is_same_user.return_value = False
     assert _adopt_shell_settings(client, own) == own
+
+
+def test_attach_looks_for_the_node_without_its_variables(tmp_path, monkeypatch):
+    (tmp_path / "a.toml").write_text('tags.role = "${NOT_SET_ANYWHERE}"')
+    monkeypatch.setattr("gossip.ops.attach.default_file_path", lambda: str(tmp_path / "a.toml"))
+    monkeypatch.setattr("gossip.ops.attach.open_client", connect := Mock(side_effect=SocketError("no node")))
+    _open_shell("a")
+    connect.assert_called_once_with("a")

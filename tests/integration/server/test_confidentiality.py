@@ -36,6 +36,10 @@ pytestmark = ON_LOOPBACK
         'checks.a = "http://127.0.0.1:1/Zq7"',
         'checks.a = "http://u:Zq7@127.0.0.1:1/?Zq7#header=A:Zq7"',
         'checks.a = "http://u:Zq7#x@127.0.0.1:1/"',
+        'checks.a = "htp//h/Zq7"',
+        'checks.a = "localhost:80/Zq7"',
+        'tags.urls = ["https://h/Zq7"]',
+        'log.fields = { urls = ["https://h/Zq7"] }',
         'checks.a = "htp://127.0.0.1:1/Zq7"',
         'checks.a = "http://127.0.0.1:0/${NOT_SET_ANYWHERE:-Zq7}"',
         'services.a = { port_tag = "http", fallback_check = "http://{address}/Zq7" }',
@@ -88,11 +92,26 @@ def test_only_features_and_the_debug_level_get_the_text_of_a_message(
     assert watched and "Zq7" not in f"{watched} {[*node.daemon.history]}"
 
 
-def test_a_client_outside_the_allowed_networks_gets_nothing_and_is_logged(start: StartDaemon) -> None:
+def test_a_client_outside_the_allowed_networks_gets_nothing(
+    start: StartDaemon,
+) -> None:
     node = start(*free_addresses(1))
     node.daemon.config.change("gossip.allow=127.0.1.0/24")
     limits = PullSettings(pull_timeout_s=30, quiet_s=30)
     assert pull_once(node.address, limits, "127.0.2.1").data == b""
+    assert node.log.of_type(ev.ClientRefused) == []  # it may be a port monitor
+    assert node.daemon.driver.listeners._reply("127.0.2.1", b"#ask") == b""
     assert node.log.of_type(ev.ClientRefused) == [ev.ClientRefused("127.0.2.1", "not_allowed")]
     for source in ("127.0.1.1", node.address.host):
         assert str(node.address).encode() in pull_once(node.address, limits, source).data
+
+
+def test_the_own_host_may_ask_from_an_ip_that_no_setting_names(
+    start: StartDaemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("gossip.server.driver.listeners.route_source", lambda _: "127.0.2.1")
+    node = start(*free_addresses(1))
+    node.daemon.config.change("gossip.allow=127.0.1.0/24")
+    limits = PullSettings(pull_timeout_s=30, quiet_s=30)
+    assert str(node.address).encode() in pull_once(node.address, limits, "127.0.2.1").data
+    assert pull_once(node.address, limits, "127.0.2.2").data == b""

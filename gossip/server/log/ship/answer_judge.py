@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from gossip.common.config import log_endpoints
+from gossip.common.config.sink_advice import hide_path
 from gossip.common.config.sinks import Sink
 from gossip.core.redaction import redact_secrets
 from gossip.core.sink_schemes import OTLP_PATH, OTLP_PORT
@@ -148,8 +149,6 @@ def _sanitize(request: SentRequest, text: str, max_chars: int = _QUOTE_MAX_CHARS
     """Make a collector's text short and printable. Some collectors echo the credential they reject."""
     sink = request.sink
     secrets = _SECRETS.findall(" ".join((sink.target.partition("?")[2], *request.credentials.values())))
-    redacted_name = redact_secrets(sink.name)  # an error page may quote the path, with its token
-    secrets += [part for part in sink.path.split("/") if part not in redacted_name]
     scheme, _, encoded = request.credentials.get("Authorization", "").partition(" ")
     secrets += encoded.split()  # a token may be shorter than `_SECRETS` expects
     if scheme == "Basic":
@@ -158,4 +157,4 @@ def _sanitize(request: SentRequest, text: str, max_chars: int = _QUOTE_MAX_CHARS
     for secret in secrets:
         if secret not in public:
             text = text.replace(secret, "…").replace(secret.replace("/", "\\/"), "…")  # as PHP writes JSON
-    return printable(text[:max_chars])
+    return printable(hide_path(sink, text)[:max_chars])  # an error page may quote the path

@@ -143,3 +143,27 @@ def test_a_secret_may_come_from_a_slow_pipe(spawn, tmp_path, is_running):
     slowly = ["bash", "-c", f'exec "$@" --secret <(sleep {HUNG_S + 5}; cat secret)', "bash"]
     doctor = spawn(Process, "doctor", "--config", "/dev/null", "--listen", f"{HOST}:{port}", prefix=slowly)
     assert doctor.wait_exit() == 0, doctor.stdout
+
+
+def test_a_running_node_is_found_without_its_variables_and_despite_quoted_programs(clone):
+    program = clone / "my hook"
+    program.touch(0o755)
+    control = clone / "control.sock"
+    (clone / "config/gossipd.toml").write_text(f"""
+        node.listen = "{HOST}:{free_ports(1)[0]}"
+        control.socket = "{control}"
+        tags.role = "${{ONLY_FOR_THE_NODE}}"
+        hooks.run = ["member-join='{program}' --quiet"]
+        notify.urls = ["exec:'{program}' a", "exec:'{program}' b"]
+    """)
+    doctor = [*PROGRAM, "doctor", "-c", "config/gossipd.toml"]
+    assert launch.run(doctor, cwd=clone).returncode == 2
+    with launch.start(["env", "ONLY_FOR_THE_NODE=db", *PROGRAM, "--no-shell"], cwd=clone) as node:
+        try:
+            wait_until(control.exists, "the control socket")
+            program.unlink()
+            report = launch.run(doctor, cwd=clone).stdout
+        finally:
+            node.terminate()
+    assert " is running" in report
+    assert "hooks.run" in report and "my hook" in report

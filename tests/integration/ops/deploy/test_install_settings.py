@@ -7,10 +7,11 @@ import pytest
 
 from gossip.cli.main import main
 from gossip.common.config.loader import ConfigError, load_settings
+from gossip.common.config.reference import read_reference
 from gossip.common.config.secret_file import generate_secret
 from gossip.core.wire.binding import Binding
 from gossip.ops.deploy import layout
-from gossip.ops.deploy.settings_file import prepare_settings
+from gossip.ops.deploy.settings_file import _check_variables, prepare_settings
 from gossip.ops.deploy.target import InstallTarget
 from gossip.server.net.tls.secret import issue_pass
 
@@ -122,3 +123,45 @@ def test_what_a_node_would_refuse_is_not_written(tmp_path, capfd, dry_run, host,
     assert main([*command, *options, *dry_run]) == 2
     assert problem in capfd.readouterr().err
     assert not [*root.iterdir()]
+
+
+def write_settings(root, text):
+    file = root / layout.SETTINGS_FILE[1:]
+    file.parent.mkdir(parents=True)
+    file.write_text(text)
+    return file
+
+
+@pytest.mark.parametrize("mode", ["#mode", "mode"], ids=["today", "0.16.0"])
+def test_a_copy_of_the_defaults_is_no_consent_to_an_open_node(tmp_path, mode):
+    write_settings(tmp_path, read_reference().replace("#mode =", f"{mode} ="))
+    assert plan_installation(tmp_path) == 2
+    assert plan_installation(tmp_path, "--set", "tls.mode=off") == 0
+
+
+def test_a_mode_in_a_handwritten_file_is_consent_but_keeps_the_warning(tmp_path, capfd):
+    write_settings(tmp_path, 'tls.mode = "off"')
+    assert plan_installation(tmp_path) == 0
+    assert "warning: anyone" in capfd.readouterr().out
+
+
+def test_certificates_in_a_copy_of_the_defaults_require_tls(tmp_path):
+    file = write_settings(tmp_path, read_reference())
+    assert load_settings(file, ["tls.cert=a", "tls.key=b", "tls.ca=c"]).tls.mode == "require"
+
+
+@pytest.mark.parametrize(
+    ("value", "status"), [("$ROLE", 2), ("${HOSTNAME%%.*}", 2), ("${ROLE}-${A%b}", 2), ("${ROLE}", 0)]
+)
+def test_a_variable_is_refused_if_no_environment_can_cure_it(tmp_path, capfd, value, status):
+    write_settings(tmp_path, f'[tags]\nrole = "{value}"')
+    assert plan_installation(tmp_path, "--set", "tls.mode=off") == status
+    assert "gossipd.toml: tags.role: " in "".join(capfd.readouterr())
+
+
+def test_the_variables_of_the_running_service_decide(monkeypatch):
+    values = {"tags.role": "${ROLE}"}
+    assert _check_variables(values, {"ROLE": "db"}) == []
+    monkeypatch.setenv("ROLE", "db")
+    with pytest.raises(ConfigError, match="in the running service, the variable ROLE is not set"):
+        _check_variables(values, {})

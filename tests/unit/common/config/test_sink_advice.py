@@ -24,6 +24,7 @@ OPTIONS = [
     "{mark}header=Api-Key:{secret}&header=Authorization:{secret}&",
 ]
 JSON_OPTIONS = [*OPTIONS, "#type=application/json&gzip=no", "?key={secret}", "?key={secret}#level=info"]
+OWN_SEGMENTS = ("a", "humio", "in", "ops", "org", "tag")
 KEPT_OPTIONS = ("header", "level", "authorization")
 
 
@@ -35,6 +36,12 @@ def add_options(url, options):
     return url + options.format(mark=parse_sink(url).scheme.options_mark, secret=SECRET)
 
 
+def fill_in(advised, url):
+    """Replace each hidden segment of the path with the user's own, and any other `…` with the secret."""
+    own = (each for each in parse_sink(url).path.split("/") if each in (SECRET, *OWN_SEGMENTS))
+    return re.sub(r"(?<=[^/]/)…", lambda _: next(own), advised).replace("…", SECRET)
+
+
 def follow(url, advice):
     """Do what the advice says, check that the sink keeps its credentials, and return the new URL."""
     assert SECRET not in advice
@@ -44,7 +51,7 @@ def follow(url, advice):
         found = re.search(
             r"(?:use|should be|needs) (\S+://\S+) (with your own value for each …|instead)", advice
         )
-        new_url = found[1] if found[2] == "instead" else found[1].replace("…", SECRET)
+        new_url = found[1] if found[2] == "instead" else fill_in(found[1], url)
     old, new = parse_sink(url), parse_sink(new_url)
     assert {each for each in old.options if each[0] in KEPT_OPTIONS} <= {*new.options}
     assert new.user_and_password == old.user_and_password
@@ -275,3 +282,16 @@ def test_an_option_that_became_part_of_a_key_gets_a_warning(url):
 
 def test_the_query_of_a_url_in_a_header_is_no_option():
     assert warn("https://h/#header=Referer:https://a.example/?type=1") == []
+
+
+@pytest.mark.parametrize("token", ["Zq7", "Zq7-is-longer", "Zq7%20x"])
+def test_no_answer_or_advice_shows_the_users_path(token):
+    url = f"http://h/in/{token}"
+    texts = [
+        refuse(url, 404, f"invalid: cannot POST /in/{token}".encode()),
+        refuse(url, 301, Location=f"https://h/in/{token}"),
+        refuse(url, 302, Location=f"https://sso/login/in/{token}"),
+        *warn(f"{url}/loki/api/v1/push"),
+    ]
+    assert "Zq7" not in str(texts)
+    assert "invalid" in texts[0] and "loki+http://h/…/…/loki/api/v1/push" in texts[3]
