@@ -35,7 +35,7 @@ from gossip.server.log.catalogue import check_event_names, find_shadowed_fields
 from gossip.server.log.daemon_events import ConfigWarning, ReloadRefused, SettingsReloaded
 from gossip.server.log.logger import NodeLog
 from gossip.server.reload_steps import Participant, SettingsUpdate, run_steps
-from gossip.server.requirements import find_runtime_faults
+from gossip.server.requirements import find_program_faults, find_runtime_faults
 from gossip.server.restart_rules import find_applicable, is_applied_by_command
 
 SettingsListener = Callable[[Settings], object]
@@ -176,6 +176,9 @@ class ConfigReloader:
         This uses the checks of a start, not the participants' `prepare`. That step would create log files,
         and it never sees the settings that wait for a restart.
         """
+        return replace(self._judge_files(), program_faults=tuple(find_program_faults(self.current)))
+
+    def _judge_files(self) -> FilesVerdict:
         source = self._source
         if source is None or not source.loaded.files:
             return FilesVerdict()

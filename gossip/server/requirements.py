@@ -93,10 +93,8 @@ def find_runtime_faults(settings: Settings) -> Iterator[str]:
         yield from _find_sink_faults(sink)
         if sink.is_http:
             yield from _check_proxy("log.sinks", sink.http_url)
-    for text in settings.hooks.run:
-        yield from _check_program("hooks.run", text, parse_hook(text).program)
+    yield from find_program_faults(settings)
     for receiver in map(parse_receiver, settings.notify.urls):
-        yield from _check_program("notify.urls", receiver.name, receiver.program)
         yield from _check_proxy("notify.urls", receiver.url)
     for name, check in resolve_checks(settings.checks, settings.health).items():
         key = f"checks.{abbreviate(name)}"
@@ -107,6 +105,14 @@ def find_runtime_faults(settings: Settings) -> Iterator[str]:
     for name, service in settings.services.items():
         if (url := service.get("fallback_check")) and (ca_file := parse_fallback_check(url).ca_file):
             yield from _check(f"services.{name}.fallback_check, option ca", ca_file, _ca_problem)
+
+
+def find_program_faults(settings: Settings) -> Iterator[str]:
+    """Yield a line for each hook or `exec:` receiver whose program cannot start."""
+    for text in settings.hooks.run:
+        yield from _check_program("hooks.run", text, parse_hook(text).program)
+    for receiver in map(parse_receiver, settings.notify.urls):
+        yield from _check_program("notify.urls", receiver.name, receiver.program)
 
 
 def _check_proxy(setting: str, url: str) -> Iterator[str]:

@@ -393,6 +393,8 @@ def _run_tests(
     certificates = list[Event]()
     try:
         check_settings(settings)
+        if running is not None and running.files.program_faults:  # only the node knows its commands
+            raise ConfigError(*running.files.program_faults)
     except ConfigError as error:
         if running is not None and running.is_other_user:
             yield Finding("note", "settings", str(error), "run doctor as root so that it can read all files")
