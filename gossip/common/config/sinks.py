@@ -145,7 +145,7 @@ class Sink(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """A file name that is unique to this sink and contains no secret."""
+        """A file name that is unique to this sink. It may contain part of the path, so do not display it."""
         readable = re.sub(r"[^A-Za-z0-9.]+", "-", redact_secrets(self.name))[:60].strip("-")
         return f"{readable}-{self.digest}"
 

@@ -114,18 +114,7 @@ def prepare_settings(
     after = _parse_flat(text)
     environment = systemd_unit.read_service_environment() if target.is_live_system else None
     warnings = _check_variables(after, environment)
-    # The service may have variables that this process lacks, so such values cannot be checked here.
-    expansions = {
-        key: Expansion(key, value, environment=environment or os.environ) for key, value in after.items()
-    }
-    known = {key: (layout.SETTINGS_FILE, each.value) for key, each in expansions.items() if not each.problems}
-    chooser = ListenRule.find_addresses if target.is_live_system else None
-    loaded = load_config(options=known, choose_addresses=chooser)
-    settings = loaded.settings
-    unknown_keys = after.keys() - known.keys()
-    unknown_keys.update(loaded.awaited_keys if target.is_live_system else loaded.listen_rules)
-    if not (target.is_live_system or after.get("node.listen")):
-        unknown_keys.add("node.listen")
+    settings, unknown_keys = _load_known_values(after, environment, target)
     conflict = binding.explain_conflict(settings.node.name, settings.tags)
     if conflict and settings.tls.secret and not settings.tls.cert:
         raise ConfigError(
@@ -163,6 +152,24 @@ def prepare_settings(
         has_chosen_mode="tls.mode" in after and not _COPIED_MODE.search(text),
         warnings=warnings,
     )
+
+
+def _load_known_values(
+    values: Mapping[str, object], environment: Mapping[str, str] | None, target: InstallTarget
+) -> tuple[Settings, set[str]]:
+    """Return the settings, and the keys that get a value only when the service starts. Raises ConfigError."""
+    # The service may have variables that this process lacks, so such values cannot be checked here.
+    expansions = {
+        key: Expansion(key, value, environment=environment or os.environ) for key, value in values.items()
+    }
+    known = {key: (layout.SETTINGS_FILE, each.value) for key, each in expansions.items() if not each.problems}
+    chooser = ListenRule.find_addresses if target.is_live_system else None
+    loaded = load_config(options=known, choose_addresses=chooser)
+    unknown_keys = values.keys() - known.keys()
+    unknown_keys.update(loaded.awaited_keys if target.is_live_system else loaded.listen_rules)
+    if not (target.is_live_system or values.get("node.listen")):
+        unknown_keys.add("node.listen")
+    return loaded.settings, unknown_keys
 
 
 def _check_variables(values: Mapping[str, object], environment: Mapping[str, str] | None) -> list[str]:

@@ -239,4 +239,4 @@ def test_a_password_with_a_quote_is_redacted(password: str) -> None:
 def test_a_token_in_the_path_is_removed_from_the_answer(serve: StartCollector) -> None:
     token = "0123456789abcdef0123456789abcdef"
     collector = serve(Reply(404, f'{{"path":"/in/{token}"}}'.encode()))
-    assert '{"path":"/in/…"}' in deliver(f"http://{collector.address}/in/{token}")
+    assert '{"path":"/…/…"}' in deliver(f"http://{collector.address}/in/{token}")
