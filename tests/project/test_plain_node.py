@@ -37,7 +37,7 @@ MODULES = {
     "gossip.common.util": """
         atomic_file compression disk exhaustion folding formatting journal lifeline manifest
         password_redaction paths program python_settings slices standard_ssl system tables terminal
-        text_file toml_file typos
+        termination text_file toml_file typos
     """,
     "gossip.core": """
         adversarial_node backoff bounded_dict cause_limit cluster_move effects events fallback_events host

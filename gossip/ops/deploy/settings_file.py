@@ -99,8 +99,7 @@ def prepare_settings(
     try:
         text = read_text(_INITIAL_FILE if is_new else path, SETTINGS_MAX)
         if is_new:
-            text = text.replace("`gossipd.py ", "`gossipd ")
-            text = re.sub(r"(?m)^data_dir = .*", _DATA_DIR_COMMENT, text)
+            text = re.sub(r"(?m)^data_dir = .*", _DATA_DIR_COMMENT, text.replace("`gossipd.py ", "`gossipd "))
         before = _parse_flat(text)
         initial = _initial_values(args, target, has_name=bool(binding.name)) if is_new else {}
         given = _values_from_args(args, before)
