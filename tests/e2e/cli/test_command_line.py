@@ -488,7 +488,7 @@ def test_an_output_that_nobody_reads_does_not_stop_the_node(spawn: Spawn) -> Non
         assert fetch(node.port).startswith(node.address.encode())
         _wait_pulls(peer, 10)
         assert node.stop() == 0
-        assert node.stderr == ""
+        assert re.fullmatch(r"gossipd: events lost for stdout: [1-9]\d*\n", node.stderr)
     finally:
         os.close(read_end)
         peer.close()

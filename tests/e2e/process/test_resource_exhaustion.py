@@ -73,6 +73,9 @@ class ExhaustibleNode(HeadlessNode):
             return urllib.request.urlopen(f"http://{HOST}:{self.http}{path}", timeout=5).read().decode()
         return ""
 
+    def failing_sinks(self) -> object:
+        return json.loads(self.run("status --json"))["failing_sinks"]
+
     def dropped(self) -> float:
         found = re.search(r"^gossipd_log_lines_dropped_total (\S+)", self.page("/metrics"), re.MULTILINE)
         return float(found[1]) if found else 0.0
@@ -168,9 +171,10 @@ def test_cluster_recovers_after_each_kind_of_exhaustion(tmp_path: Path) -> None:
             cluster.nodes[2].comes_to(cluster.asked("name server"))
             assert not cluster.nodes[2].events("member_suspected")
         cluster.works(4)
-        cluster.lacks(cluster.limited(resource.RLIMIT_FSIZE, 0), lambda node: node.dropped() > 0)
+        cluster.lacks(cluster.limited(resource.RLIMIT_FSIZE, 0), lambda node: node.failing_sinks())
         cluster.works(5)
         for node in cluster.nodes:
+            assert node.dropped() == 0
             assert not node.events("greenlet_crashed") + node.events("hub_error")
             assert node.stop() == 0
 
