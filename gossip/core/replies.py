@@ -635,6 +635,10 @@ class ReplyHandler:
         self._close_reply(reply, out, answered=False, against=reason, detail=detail)
         if is_newly_reused and self._settings.current.node.join:  # a name in `node.join` may lead there
             out.effects.append(ResolveJoinNames())
+        if request.purpose.is_operator_requested and not reply.raw.data:
+            # The peer's `gossip.allow` may exclude this node. It cannot tell a silent request from a port
+            # monitor's, but refuses a stream with the reason, and then reports this node to its operator.
+            self._dial_unless_connected(peer, out, reply.now)
 
     def _refuse_cluster(self, reply: _Reply, theirs: str, out: Output) -> None:
         """Count a failure, and report the mismatch once a minute per peer, or once for a tombstone."""

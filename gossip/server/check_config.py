@@ -99,7 +99,13 @@ def add_host_faults(error: PartialConfigError) -> PartialConfigError:
     runnable = {name: check for name, check in checks.items() if "run" in as_check_table(check)}
     # The address was chosen without the seeds, so it may not be the one that a certificate must cover.
     faults = _list_faults(replace(error.settings, checks=runnable), error.invalid_keys, has_own_ip=False)
-    return PartialConfigError([*error.problems, *faults], error.settings, error.invalid_keys, error.files)
+    return PartialConfigError(
+        [*error.problems, *faults],
+        error.settings,
+        error.invalid_keys,
+        error.files,
+        is_about_variables=error.is_about_variables,
+    )
 
 
 def _list_faults(

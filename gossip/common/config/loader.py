@@ -49,7 +49,13 @@ from gossip.common.config.setting_types import (
     setting_types_of,
 )
 from gossip.common.config.sinks import file_identity, has_file_sink, needs_spool, sink_identity
-from gossip.common.config.variables import ACCESS_LISTS, Expansion, find_unexpanded_in_option, hide_secrets
+from gossip.common.config.variables import (
+    ACCESS_LISTS,
+    Expansion,
+    find_syntax_error,
+    find_unexpanded_in_option,
+    hide_secrets,
+)
 from gossip.common.util.disk import DiskHungError, call_disk
 from gossip.common.util.formatting import abbreviate, format_value
 from gossip.common.util.paths import expand_path
@@ -181,16 +187,23 @@ class PartialConfigError(ConfigError):
     """All files could be read, but some values are invalid.
 
     `settings` has the others, for further checks. `invalid_keys` are the settings that lack their value.
-    `files` were read.
+    `files` were read. `is_about_variables` means that the settings may be valid in another environment.
     """
 
     def __init__(
-        self, problems: Sequence[str], settings: Settings, invalid_keys: Collection[str], files: Sequence[str]
+        self,
+        problems: Sequence[str],
+        settings: Settings,
+        invalid_keys: Collection[str],
+        files: Sequence[str],
+        *,
+        is_about_variables: bool,
     ) -> None:
         super().__init__(*problems)
         self.settings = settings
         self.invalid_keys = invalid_keys
         self.files = files
+        self.is_about_variables = is_about_variables
 
 
 def default_file_path() -> str:
@@ -260,7 +273,13 @@ def load_config(
     awaited_keys = _apply_listen_rules(merged, rules, choose_addresses or ListenRule.find_addresses)
     settings = with_values(Settings(), merged.values.items())
     if errors := [*merged.errors, *_describe_conflicts(settings, merged.where, merged.invalid_keys)]:
-        raise PartialConfigError(errors, settings, {*merged.invalid_keys, *awaited_keys}, merged.files)
+        raise PartialConfigError(
+            errors,
+            settings,
+            {*merged.invalid_keys, *awaited_keys},
+            merged.files,
+            is_about_variables=len(errors) == merged.missing_variables,
+        )
     warnings = [*dict.fromkeys(merged.warnings)]
     return LoadedConfig(
         settings, merged.origins, warnings, rules, awaited_keys, merged.files, frozenset(blank_files)
@@ -312,6 +331,7 @@ class _MergedValues:
         self.warnings: list[str] = []
         self.errors: list[str] = []
         self.invalid_keys: set[str] = set()
+        self.missing_variables = 0  # how many of the errors are about an unset or empty variable
         self.files: list[str] = []
         self.has_unread_file = False
 
@@ -720,6 +740,7 @@ def _add_file_values(merged: _MergedValues, options: Mapping[str, tuple[str, obj
             room = expansion.room
             where = f"{origin}: {abbreviate(key)}"
             if expansion.error:
+                merged.missing_variables += not find_syntax_error(key, value)
                 raise ConfigError(f"{where}: {expansion.error}")
             merged.warnings += [f"{where}: {each}" for each in (*expansion.problems, *expansion.warnings)]
             given = _apply_expansion(given, expansion)

@@ -113,7 +113,7 @@ def prepare_settings(
     after = _parse_flat(text)
     environment = systemd_unit.read_service_environment() if target.is_live_system else None
     warnings = _check_variables(after, environment)
-    settings, unknown_keys = _load_known_values(after, environment, target)
+    settings, unknown_keys = _load_known_values(after, target)
     conflict = binding.explain_conflict(settings.node.name, settings.tags)
     if conflict and settings.tls.secret and not settings.tls.cert:
         raise ConfigError(
@@ -153,14 +153,10 @@ def prepare_settings(
     )
 
 
-def _load_known_values(
-    values: Mapping[str, object], environment: Mapping[str, str] | None, target: InstallTarget
-) -> tuple[Settings, set[str]]:
+def _load_known_values(values: Mapping[str, object], target: InstallTarget) -> tuple[Settings, set[str]]:
     """Return the settings, and the keys that get a value only when the service starts. Raises ConfigError."""
     # The service may have variables that this process lacks, so such values cannot be checked here.
-    expansions = {
-        key: Expansion(key, value, environment=environment or os.environ) for key, value in values.items()
-    }
+    expansions = {key: Expansion(key, value) for key, value in values.items()}
     known = {key: (layout.SETTINGS_FILE, each.value) for key, each in expansions.items() if not each.problems}
     chooser = ListenRule.find_addresses if target.is_live_system else None
     loaded = load_config(options=known, choose_addresses=chooser)

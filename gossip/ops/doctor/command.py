@@ -203,6 +203,8 @@ def main(argv: Sequence[str], load_planned: PlannedLoader) -> int:
         try:
             planned, sources = (Settings(), _NO_SOURCES) if args.socket else load_planned(options)
         except PartialConfigError as error:  # this shell may lack the variables of a node that runs
+            if not error.is_about_variables:
+                raise
             invalid = error
             planned, sources = error.settings, SettingsSources(error.files)
         stack.enter_context(limit_disk_waits())  # only now, because the settings may come from a slow pipe

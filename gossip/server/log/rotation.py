@@ -105,7 +105,9 @@ def rotate_files(path: Path, fd: int, limits: LogSettings) -> None:
                 _copy_permissions(fd, file.fileno())
     series = str(path)
     newest = Path(f"{path}.1")
-    if recorded and newest.exists() and newest not in retained:
+    # An operator may have emptied that file, or a release without a ledger may have made it.
+    is_unknown = newest.exists() and newest.stat().st_size > 0 and newest not in retained
+    if recorded and is_unknown and newest not in _adopt_archives(path, limits):
         series += ".gossipd"
     free = next(number for number in count(1) if not os.path.lexists(f"{series}.{number}"))
     for number in range(free, 1, -1):

@@ -161,6 +161,7 @@ def test_a_running_node_is_found_without_its_variables_and_despite_quoted_progra
     with launch.start(["env", "ONLY_FOR_THE_NODE=db", *PROGRAM, "--no-shell"], cwd=clone) as node:
         try:
             wait_until(control.exists, "the control socket")
+            assert launch.run([*doctor, "--set", "log.levl=debug"], cwd=clone).returncode == 2
             program.unlink()
             report = launch.run(doctor, cwd=clone).stdout
         finally:

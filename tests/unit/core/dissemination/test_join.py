@@ -15,6 +15,7 @@ from tests.support.core.harness import (
     C,
     D,
     NodeHarness,
+    dialled_peers,
     events_of_type,
     request_purposes,
     requested_peers,
@@ -191,3 +192,9 @@ def test_more_seeds_than_request_slots_take_turns(has_joined: bool) -> None:
                 tried.add(seed)
                 world.fail(seed)
         assert tried == {*seeds}
+
+
+def test_a_seed_that_replies_with_nothing_is_dialled_so_that_it_can_report_the_refusal():
+    world = NodeHarness(node={"join": (str(A),)})
+    world.node.handle_join([A], world.now)
+    assert dialled_peers(world.reply(A)) == [A]

@@ -124,6 +124,13 @@ def test_rotation_deletes_only_its_own_archives_and_keeps_the_order(path: Path) 
     assert read_archives(path) == [b"4", b"3", b"month-1", b"month-2", b"month-3"]
 
 
+def test_an_emptied_archive_does_not_start_a_second_series(path: Path) -> None:
+    fill_and_rotate(path, 0)
+    path.with_name("log.1").write_bytes(b"")
+    fill_and_rotate(path, 1)
+    assert sorted(each.name for each in path.parent.glob("log.*")) == ["log.1", "log.2"]
+
+
 def read_first_words(path: Path) -> dict[str, bytes]:
     return {each.name: each.read_bytes().split()[0] for each in path.parent.glob("log.*")}
 
