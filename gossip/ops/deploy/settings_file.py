@@ -59,7 +59,7 @@ _INITIAL_SETTINGS: Final = (
 # Only a comment: with the value, a node that root starts by hand with this file would use the service's data.
 _DATA_DIR_COMMENT: Final = (
     f'# data_dir = "{layout.DATA_DIR}"  # set by the systemd unit, which overrides this file.\n'
-    "# Enable that line if log.sinks names a collector: `install` and `--check-config` do not read the unit."
+    "# Enable that line if log.sinks names a collector: `--check-config` does not read the unit."
 )
 # Up to 0.16.0, `gossipd settings` printed this comment and then `mode = "off"`, which nobody chose.
 _COPIED_MODE: Final = re.compile(r'^# "off": plain text\.\n(?:#.*\n)*mode = "off"', re.MULTILINE)
@@ -113,7 +113,7 @@ def prepare_settings(
     after = _parse_flat(text)
     environment = systemd_unit.read_service_environment() if target.is_live_system else None
     warnings = _check_variables(after, environment)
-    settings, unknown_keys = _load_known_values(after, target)
+    settings, unknown_keys = _load_known_values(after, environment, target)
     conflict = binding.explain_conflict(settings.node.name, settings.tags)
     if conflict and settings.tls.secret and not settings.tls.cert:
         raise ConfigError(
@@ -153,11 +153,17 @@ def prepare_settings(
     )
 
 
-def _load_known_values(values: Mapping[str, object], target: InstallTarget) -> tuple[Settings, set[str]]:
+def _load_known_values(
+    values: Mapping[str, object], environment: Mapping[str, str] | None, target: InstallTarget
+) -> tuple[Settings, set[str]]:
     """Return the settings, and the keys that get a value only when the service starts. Raises ConfigError."""
     # The service may have variables that this process lacks, so such values cannot be checked here.
-    expansions = {key: Expansion(key, value) for key, value in values.items()}
+    expansions = {
+        key: Expansion(key, value, environment=environment or os.environ) for key, value in values.items()
+    }
     known = {key: (layout.SETTINGS_FILE, each.value) for key, each in expansions.items() if not each.problems}
+    if not values.get("node.data_dir"):  # the unit sets it
+        known["node.data_dir"] = (layout.SETTINGS_FILE, layout.DATA_DIR)
     chooser = ListenRule.find_addresses if target.is_live_system else None
     loaded = load_config(options=known, choose_addresses=chooser)
     unknown_keys = values.keys() - known.keys()

@@ -83,7 +83,7 @@ def rotate_files(path: Path, fd: int, limits: LogSettings) -> None:
     """
     ledger = path.with_name(f".{path.name}.rotated")
     opened = os.fstat(fd)
-    header = f"{opened.st_dev}:{opened.st_ino}"
+    header = _format_inode(opened)
     recorded = []
     with suppress(FileNotFoundError, PermissionError):
         recorded = ledger.read_text("ascii", "replace").split()
@@ -105,14 +105,19 @@ def rotate_files(path: Path, fd: int, limits: LogSettings) -> None:
                 _copy_permissions(fd, file.fileno())
     series = str(path)
     newest = Path(f"{path}.1")
-    # An operator may have emptied that file, or a release without a ledger may have made it.
-    is_unknown = newest.exists() and newest.stat().st_size > 0 and newest not in retained
-    if recorded and is_unknown and newest not in _adopt_archives(path, limits):
-        series += ".gossipd"
+    if recorded and newest.exists() and newest not in retained:
+        # An operator may have emptied the last archive, or a release without a ledger may have made another.
+        is_emptied = newest.stat().st_size == 0 and _format_inode(newest.stat()) == recorded[0]
+        if not is_emptied and newest not in _adopt_archives(path, limits):
+            series += ".gossipd"
     free = next(number for number in count(1) if not os.path.lexists(f"{series}.{number}"))
     for number in range(free, 1, -1):
         os.replace(f"{series}.{number - 1}", f"{series}.{number}")
     os.replace(path, f"{series}.1")
+
+
+def _format_inode(status: os.stat_result) -> str:
+    return f"{status.st_dev}:{status.st_ino}"
 
 
 def _adopt_archives(path: Path, limits: LogSettings) -> list[Path]:

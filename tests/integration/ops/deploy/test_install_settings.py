@@ -159,6 +159,11 @@ def test_a_variable_is_refused_if_no_environment_can_cure_it(tmp_path, capfd, va
     assert "gossipd.toml: tags.role: " in "".join(capfd.readouterr())
 
 
+def test_a_collector_needs_no_data_directory_in_the_file_because_the_unit_sets_one(tmp_path):
+    write_settings(tmp_path, 'log.sinks = ["tcp://127.0.0.1:5170"]')
+    assert plan_installation(tmp_path, "--set", "tls.mode=off") == 0
+
+
 def test_the_variables_of_the_running_service_decide(monkeypatch):
     values = {"tags.role": "${ROLE}"}
     assert _check_variables(values, {"ROLE": "db"}) == []

@@ -131,6 +131,14 @@ def test_an_emptied_archive_does_not_start_a_second_series(path: Path) -> None:
     assert sorted(each.name for each in path.parent.glob("log.*")) == ["log.1", "log.2"]
 
 
+def test_an_empty_archive_of_logrotate_keeps_its_number(path: Path) -> None:
+    fill_and_rotate(path, 0)
+    path.with_name("log.1").rename(path.with_name("log.2"))
+    path.with_name("log.1").touch()
+    fill_and_rotate(path, 1)
+    assert sorted(each.name for each in path.parent.glob("log.*")) == ["log.1", "log.2", "log.gossipd.1"]
+
+
 def read_first_words(path: Path) -> dict[str, bytes]:
     return {each.name: each.read_bytes().split()[0] for each in path.parent.glob("log.*")}
 
