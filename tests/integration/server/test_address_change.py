@@ -52,7 +52,7 @@ def test_node_with_a_new_ip_keeps_its_state_and_its_old_entry_is_removed(
     before: NodeAt = spawn(NodeAt, FORMER_IP, port, "--join", other.address, *own)
     for line in ("state 7", "tags rack=r7", f"block {HOST}:{blocked}"):
         before.ask(line)
-    wait_saved(data, "r7", str(other.port), str(blocked))
+    wait_saved(data, "r7", f'"{HOST}",{other.port}]', str(blocked))
     wait_until(lambda: before.address in seen_by(other), lambda: str(seen_by(other)))
     before.kill()
 
