@@ -14,6 +14,7 @@ from gevent import Greenlet
 
 from gossip.common.control import sockets
 from gossip.core import events
+from gossip.core.user_messages import withhold_text
 from gossip.core.wire.address import Address
 from gossip.features.shell.local import LineQueue, LocalShell
 from gossip.features.shell.remote import Shell
@@ -133,7 +134,9 @@ def test_json_trace_line_matches_the_log(event: events.Event) -> None:
         render_dropped = None
 
     EventLog(Sink(), "debug").bind(str(OWN)).emit(event)
-    expected, found = json.loads(logged[0]), json.loads(trace.format_event_json(event, WALL, OWN))
+    # The shell is a recipient, so it also gets the text of a user event or query, which the log withholds.
+    expected = json.loads(logged[0])
+    found = json.loads(trace.format_event_json(withhold_text(event), WALL, OWN))
     assert re.fullmatch(r"2026-11-2\dT\d\d:\d\d:\d\d\.250000Z", found.pop("ts"))
     assert expected.pop("ts")
     assert expected.pop("id")  # that of a line of the log
