@@ -27,6 +27,5 @@ scrape_configs:
       - targets:
           - 127.0.0.1:5101
     http_sd_configs:
-      # With keep_ill=true, scraping continues while a host is unhealthy, starting or drained.
-      - url: http://127.0.0.1:5101/sd?port_tag=metrics&keep_ill=true
+      - url: http://127.0.0.1:5101/sd?port_tag=metrics
         refresh_interval: 15s

@@ -1,9 +1,23 @@
-"""The events of fallback checks (`views/fallback.py`). They are declared like those in `events.py`."""
+"""The events about lost hosts that discovery still lists (`views/fallback.py`, `membership/presumption.py`).
+
+They are declared like those in `events.py`.
+"""
 
 from __future__ import annotations
 
 from gossip.core.events import Event
 from gossip.core.wire.address import Address
+
+
+class MemberPresumed(Event, name="member_presumed", module="membership"):
+    """Discovery has changed its view of a member that died while this node had lost all its peers.
+
+    `presumed` is "healthy" while the node is still losing members, "unsure" while discovery falls back to the
+    member, and "dead" once the node is in touch with a peer again and has not found the member.
+    """
+
+    member: Address
+    presumed: str
 
 
 class FallbackListed(

@@ -185,6 +185,7 @@ class Tombstone(Struct):
     is_flap: bool = False  # its death counted towards flapping, and so will its return
     successor: Address | None = None  # where its host has returned, or was replaced
     has_witness: bool = False  # it is MISSING, and a witness has answered (`membership/witnesses.py`)
+    is_presumed: bool = False  # it died while this node heard no peer (`membership/presumption.py`)
     has_stranger: bool = False  # a different host, with another cluster name, has answered a retry
     last_failure: str = ""  # why the last retry failed
     is_hung: bool | None = None  # its host accepts connections that time out; None if that is unknown

@@ -13,6 +13,9 @@ from typing import Annotated, Any, Final, Literal, NamedTuple, TypeVar, get_args
 
 from msgspec import Struct, field
 
+# What discovery returns if no member is healthy: none, those that it is unsure of, or also failing ones.
+FailOpen = bool | Literal["unsure"]
+
 
 class Range(Struct, frozen=True):
     """The inclusive bounds of a numeric setting."""
@@ -210,7 +213,7 @@ class ServiceSettings(Struct, frozen=True):
 
     tags: Mapping[str, str] = field(default_factory=dict)
     port_tag: tuple[str, ...] = ()
-    fail_open: bool | None = None
+    fail_open: FailOpen | None = None
     certified: bool = False
     consul_tags: tuple[str, ...] = ()
     fallback_check: str = ""
@@ -222,7 +225,7 @@ class HealthSettings(Struct, frozen=True):
     every_s: Annotated[float, Range(0.5, 3600)] = 10.0
     timeout_s: Annotated[float, Range(0.1, 600)] = 5.0
     keep_ill: bool = False
-    fail_open: bool = True
+    fail_open: FailOpen = "unsure"
     startup_s: Annotated[float, Range(0, 3600)] = 60.0
 
 

@@ -51,6 +51,7 @@ class PersistedTombstone(Struct):
     has_witness: bool = True
     tenure: Tenure = field(default_factory=Tenure)
     is_binding_expired: bool = False
+    is_presumed: bool = False
 
 
 class PersistedMember(Struct, frozen=True, gc=False):
@@ -199,6 +200,7 @@ def _to_persisted_tombstone(tombstone: Tombstone, to_wall: float) -> PersistedTo
         is_binding_expired=tombstone.certification.is_expired,
         is_missing=tombstone.state is MemberState.MISSING,
         has_witness=tombstone.has_witness,
+        is_presumed=tombstone.is_presumed,
         tenure=replace(tombstone.tenure),
     )
 
@@ -222,6 +224,7 @@ def _from_persisted_tombstone(persisted: PersistedTombstone, max_delay_s: float,
         successor=persisted.successor,
         certification=_read_certification(persisted),
         has_witness=persisted.has_witness,
+        is_presumed=persisted.is_presumed,
         tenure=replace(persisted.tenure),
     )
 

@@ -25,6 +25,7 @@ NEEDS_RESTART = [f"{section}.{name}" for section, names in _NEEDS_RESTART.items(
 NEEDS_RELOAD = ["hooks.run", "log.sinks"]
 LIVE = [key for key in SETTINGS if key not in NEEDS_RESTART + NEEDS_RELOAD]  # `set` can change these
 OTHER_VALUES = {
+    "health.fail_open": True,
     "adversary.strategy": "forge",
     "adversary.victim": "127.0.0.1:10",
     "node.join": ("10.0.1.9:5001",),

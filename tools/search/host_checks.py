@@ -314,7 +314,7 @@ class Process(Run):
         for host in filter(None, flapping):
             require(host.stops > 1 or not self._can_tell_apart(host), f"{host} has inherited flapping")
         undrained = {each.host for each in running if not each.is_drained}
-        expected = undrained - flapping or undrained or {each.host for each in running}
+        expected = undrained - flapping or undrained
         rows = select([*self.members(), *views.tombstones(self.now)], Query(), Policy())
         answer = sorted(str(self.identify(row.host_id)) for row in rows)
         require(answer == sorted(map(str, expected)), f"{self.host} answers with the wrong hosts: {answer}")

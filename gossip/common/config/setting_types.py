@@ -34,7 +34,7 @@ from gossip.common.util.program import install_extra_command
 from gossip.common.util.typos import did_you_mean
 from gossip.core.adversary.attacks import STRATEGIES
 from gossip.core.redaction import CommandOrUrl, SecretUrls, redact_command_or_url
-from gossip.core.settings import CheckSettings, Range, Reload, Restart, parse_module_level
+from gossip.core.settings import CheckSettings, FailOpen, Range, Reload, Restart, parse_module_level
 from gossip.core.text import is_encodable, normalize_text
 from gossip.core.wire.address import (
     Address,
@@ -146,6 +146,8 @@ class SettingType(Struct, frozen=True):
         if self.bounds is not None:
             number = "a whole number" if self.base is int else "a number"
             return f"{number} from {self.bounds.low:.12g} to {self.bounds.high:.12g}"
+        if self.base == FailOpen:
+            return 'true, false or "unsure"'
         if get_origin(self.base) is Literal:
             return format_choices(self.choices)
         return self.rule.allowed or {bool: "true or false", str: "a string"}.get(
@@ -159,6 +161,8 @@ class SettingType(Struct, frozen=True):
             return tuple(STRATEGIES)
         if get_origin(self.base) is Literal:
             return get_args(self.base)
+        if self.base == FailOpen:
+            return ("true", "false", "unsure")
         return ("true", "false") if self.base is bool else ()
 
     def parse(self, value: object) -> object:
@@ -213,8 +217,8 @@ class SettingType(Struct, frozen=True):
         """Return the boolean or the choice that the value or its synonym names, or None."""
         if not isinstance(token, str | bool):
             return None
-        if self.base is bool:
-            return _SWITCH.get(str(token).lower())
+        if self.base in (bool, FailOpen) and str(token).lower() in _SWITCH:
+            return _SWITCH[str(token).lower()]
         token = "off" if token is False or token == "false" else _ALIASES.get(str(token), token)
         return token if token in self.choices else None
 
@@ -776,7 +780,7 @@ SERVICE_KEYS: Final[Mapping[str, SettingType]] = {  # of a [services.NAME] table
             unique_by=("tag", str),
         ),
     ),
-    "fail_open": SettingType("fail_open", bool),
+    "fail_open": SettingType("fail_open", FailOpen),
     "certified": SettingType("certified", bool),
     "consul_tags": SettingType(
         "consul_tags",

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from math import inf
 
+from gossip.common.control.client import LIVE_STATUSES
 from gossip.common.control.host_names import hostname_for_address, list_aliases
 from gossip.common.control.rows import ClusterView, MemberRow
 from gossip.core.views.check_rules import is_failing
@@ -25,7 +26,7 @@ from gossip.core.views.selection import (
     find_availability,
     find_departure_left_s,
     is_discoverable,
-    is_present,
+    is_monitored,
 )
 from gossip.core.wire.address import Address
 
@@ -69,6 +70,8 @@ class TemplateMember:
     service: str = field(default="", kw_only=True)
     certified_tags: Mapping[str, str] = field(default_factory=dict, kw_only=True, repr=False)
     fallback: Fallback = field(default_factory=dict, kw_only=True, repr=False)
+    presumed: str = field(default="", kw_only=True, repr=False)
+    is_monitored: bool = field(default=True, kw_only=True, repr=False)
     availability: Availability = field(default=AVAILABLE, repr=False)
     policy: Policy = field(default=Policy(), repr=False)
     selected_by: Query | None = field(default=None, repr=False, compare=False)
@@ -88,15 +91,13 @@ def members_from_view(view: ClusterView) -> tuple[list[TemplateMember], list[Tem
     return _members_from_rows(live, policy), [replace(each, availability=AVAILABLE) for each in tombstones]
 
 
-def list_departed(view: ClusterView) -> list[TemplateMember]:
-    """Return the former members that the selection rule may still return."""
-    rows = _sort_rows(row for row in view.rows if not row.is_live and is_present(row))
-    departed = _members_from_rows(rows, view.policy)
-    if checked := {row.address for row in view.rows if is_discoverable(row) and not is_present(row)}:
-        # These are listed beside live members, and HAProxy refuses two servers of the same name.
-        everyone = _members_from_rows([*filter(is_discoverable, view.rows)], view.policy)
-        departed += [member for member in everyone if member.id in checked]
-    return departed
+def list_former(view: ClusterView) -> list[TemplateMember]:
+    """Return the former members that the selection rule may still return, or that are still monitored."""
+    rows = [row for row in view.rows if is_discoverable(row) or is_monitored(row)]
+    if all(row.is_live for row in rows):
+        return []
+    # Their names depend on the live members, because HAProxy refuses two servers of the same name.
+    return [member for member in _members_from_rows(rows, view.policy) if member.health not in LIVE_STATUSES]
 
 
 def find_view_lifetime_s(view: ClusterView) -> float:
@@ -138,6 +139,8 @@ def _members_from_rows(rows: Sequence[MemberRow], policy: Policy) -> list[Templa
                 is_overdue=is_failing(row),
                 certified_tags=row.certified_tags,
                 fallback=row.fallback,
+                presumed=row.presumed,
+                is_monitored=is_monitored(row),
                 availability=find_availability(row),
                 policy=policy,
             )

@@ -71,6 +71,7 @@ class MemberRow:
         self.failed_scopes = [_read_scope(each) for each in row.get("failed_scopes", [None])]
         self.certified_tags: Mapping[str, str] = row.get("certified", {}).get("tags", {})
         self.fallback: Fallback = row.get("fallback", {})
+        self.presumed: str = row.get("presumed", "")
         self.policy = _read_policy(row)
 
     @property

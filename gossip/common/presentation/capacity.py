@@ -84,12 +84,11 @@ def _judge_health(
 ) -> bool | None:
     """Return whether a host with these `outages` is healthy for `service`, or None if that is unknown."""
     tags = tuple(tag for tag in view.tags.items() if is_tag_in_scope(*tag, [service]))
-    base, impairments, _ = view.availability
     scopes = [each.scopes.get(view.host_id) for each in outages if each.check]
-    scopes += [each.affects for each in impairments]
+    scopes += [each.affects for each in view.availability.problems]
     if view.drained is not None or any(Query(tags).is_affected(scope, view.tags) for scope in scopes):
         return False
-    if base is Tier.HEALTHY and all(each.check for each in outages):
+    if view.availability.base is Tier.HEALTHY and all(each.check for each in outages):
         return True
     return _judge_by_fallback(view, service, named)
 

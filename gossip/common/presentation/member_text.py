@@ -22,7 +22,7 @@ from gossip.core.text import format_count, printable
 from gossip.core.views.check_rules import is_failing, list_unexcused_checks
 from gossip.core.views.history import DAY_S
 from gossip.core.views.models import HistoryEntry, HistoryKind, MemberReport, MemberView, find_policy
-from gossip.core.views.selection import Policy, Query, Tier, find_served, find_tier, list_services, select
+from gossip.core.views.selection import Policy, find_unserved, list_services, select
 from gossip.core.wire.health_tags import FailingCheck, describe_starting
 
 UNNAMED_CHECK: Final = "a service"  # stands in for check names that did not fit in the record
@@ -228,10 +228,8 @@ def describe_condition(view: MemberView) -> Condition:
         checks = _name_checks(_explain_checks(each for each in view.starting if each.name), 0)
         is_partial = all(each.affects is not None for each in view.starting)
         traffic = "Some of its services get" if is_partial else "It gets"
-        unless = ", unless discovery fails open" if view.restarted else ""
-        return Condition(
-            Label.STARTING, f"waiting for {checks}", f"{traffic} no traffic until it passes {checks}{unless}."
-        )
+        meaning = f"{traffic} no traffic until it passes {checks}."
+        return Condition(Label.STARTING, f"waiting for {checks}", meaning)
     if view.is_distrusted:
         return Condition(Label.DISTRUSTED, "sent false information", _DISTRUSTED)
     if view.unreachable_s is not None:
@@ -368,23 +366,18 @@ def describe_remaining_traffic(members: Sequence[MemberView]) -> str:
     `members` are the live members as a drained node lists them.
     """
     own = next(view for view in members if view.is_own)
-    services = join_with_and([printable(str(each)) for each in find_served(own, members, Policy())])
-    phrases = []
-    if services:
-        policy = find_policy(members)
-        is_listed = policy.fail_open or policy.keep_ill
-        effect = "this host still gets that traffic" if is_listed else "service discovery returns no host"
-        phrases.append(f"no other host can serve {services}, so {effect}")
-    if unready := [each for each in list_services(own.tags) if _has_only_starting_hosts(each, members)]:
-        phrases.append(f"no other host is ready to serve {printable(str(unready[0]))}")
-    return "; ".join(phrases)
-
-
-def _has_only_starting_hosts(query: Query, members: Sequence[MemberView]) -> bool:
-    """Return whether hosts for `query` are starting after a restart, and discovery returns no others."""
-    if not any(view.restarted and query.matches(view.tags) for view in members):
-        return False
-    return all(find_tier(view, query, Policy()) is Tier.EXCLUDED for view in select(members, query, Policy()))
+    unserved = find_unserved(list_services(own.tags), members, Policy())
+    if not unserved:
+        return ""
+    services = join_with_and([printable(str(each)) for each in unserved])
+    policy = find_policy(members)
+    if policy.keep_ill:
+        effect = "this host still gets that traffic"
+    elif any(select(members, each, policy) for each in unserved):
+        effect = "only unhealthy hosts get that traffic"
+    else:
+        effect = "service discovery returns no host"
+    return f"no other host can serve {services}, so {effect}"
 
 
 def find_condition_start(view: MemberView, healthy_since: float | None, wall: float) -> float | None:
@@ -457,6 +450,8 @@ def _describe_fallback(view: MemberView) -> Iterator[str]:
     if view.fallback:
         services = join_with_and([*view.fallback])
         yield f"It still gets traffic for {services}, because it passes the fallback check."
+    elif view.presumed:
+        yield "This node lost all its peers at that time, so service discovery may still list the host."
     if abandoned := join_with_and(view.abandoned_services):
         yield f"Its fallback check for {abandoned} was given up, so only its node's return brings it back."
 

@@ -36,6 +36,7 @@ class InstanceReport(Struct, frozen=True, omit_defaults=True):
     is_listed: whether service discovery returns it.
     health: one word, such as "healthy", "unhealthy", "drained" or "dead". `reason` gives the cause, or "".
     is_fallback: whether only its fallback check lists it. `health` is then that of its node.
+    is_impaired: whether it is listed although it is failing, starting or drained, as the settings may ask.
     """
 
     name: str
@@ -47,6 +48,7 @@ class InstanceReport(Struct, frozen=True, omit_defaults=True):
     health: str
     reason: str
     is_fallback: bool = False
+    is_impaired: bool = False
 
 
 class ServiceReport(Struct, frozen=True, omit_defaults=True):
@@ -139,6 +141,7 @@ def _report_instance(service: Service, instance: Instance[MemberView], *, is_lis
         health=health,
         reason=reason,
         is_fallback=instance.is_fallback,
+        is_impaired=is_listed and instance.is_impaired,
     )
 
 

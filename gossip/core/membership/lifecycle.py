@@ -27,6 +27,7 @@ from gossip.core.membership.candidates import Candidates
 from gossip.core.membership.descriptions import DescriptionEvents, record_name
 from gossip.core.membership.hosts import Hosts, has_left_no_trace
 from gossip.core.membership.peer_selection import PeerSelector
+from gossip.core.membership.presumption import PresumedHosts
 from gossip.core.membership.probe_queue import PendingProbe, ProbeQueue, ProbeReason
 from gossip.core.membership.table import MemberTable
 from gossip.core.membership.tombstones import STATUS_BY_STATE, Tombstones
@@ -85,6 +86,7 @@ class Membership:
         self.candidates = Candidates(settings, self.table)
         self.tombstones = Tombstones(settings, rng)
         self.hosts = Hosts(settings, self.table, self.tombstones, self)
+        self.presumed = PresumedHosts(self.table, self.tombstones)
         self.restored: dict[Address, None] = {}  # the members that are RESTORED
         self.detector = FailureDetector(settings, rng)
         self.flapping = FlapDetector()
@@ -218,6 +220,8 @@ class Membership:
         if state is MemberState.BANNED:  # nothing brings its first retry forward
             tombstone.early_retry_from = tombstone.reported_retry_from = tombstone.retry_at
         events = self.hosts.follow_up_removal(tombstone, now)
+        if tombstone.has_died and (len(self.table) == 0 or self._is_isolated()):
+            events += self.presumed.add(tombstone)
         tombstone.is_flap = is_flap
         return events + self._count_flap(address, now) if is_flap else events
 

@@ -144,6 +144,19 @@ class FallbackResults:
             return view
         return replace(view, fallback=listed, failed_scopes=list_failed_scopes(peer.record.actual_health))
 
+    def presume(self, view: MemberView, tombstone: Tombstone) -> MemberView:
+        """Return the view of a presumed host, so that discovery lists it as it did before its death.
+
+        A failing fallback check knows better, and counts like a failing check of the host itself.
+        """
+        is_reused = tombstone.has_stranger or tombstone.address in self._membership.reused_addresses
+        if is_reused or view.displaced or view.drained is not None or not self._needs_check(tombstone):
+            return view
+        scopes = list_failed_scopes(tombstone.record.actual_health if tombstone.record else None)
+        failed = [each.port_tags for each in self.services if each.name in (view.fallback_failed or ())]
+        presumed = self._membership.presumed.presumption
+        return replace(view, presumed=presumed, failed_scopes=(*scopes, *failed))
+
     def _needs_check(self, peer: Member | Tombstone) -> bool:
         """Return whether gossip cannot vouch for a host, or soon may not, although the host is expected."""
         if not peer.tenure.replied:  # it is from another node's snapshot, so its IP is not verified

@@ -16,6 +16,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from gossip.core.events import JoinFailed
 from gossip.core.host import DisplacedHost, HostId
+from gossip.core.membership.presumption import Presumption
 from gossip.core.membership.tombstones import TombstoneStatus
 from gossip.core.views.check_rules import is_only_starting
 from gossip.core.views.provenance import ProvenanceEntry
@@ -76,11 +77,11 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     excused: tuple[str, ...] = ()  # the names in `failing` that cause no alert yet, because they are starting
     unconfirmed: bool = False  # whether only this node's snapshot knows of it
     displaced: bool = False  # whether another host has its address now, so that two rows may share `address`
-    discovery: Mapping[str, bool] | None = None  # the node's `Policy`; only in its own row
+    discovery: Mapping[str, Any] | None = None  # the node's `Policy`; only in its own row
     services: Mapping[str, Mapping[str, Any]] | UnsetType = UNSET  # its [services], if any; only there too
     certified: Binding | UnsetType = UNSET  # what its certificate binds, if anything
     successor: str | UnsetType = UNSET  # the address at which a former member returned, or was replaced
-    # Only for a member that left, or with `fallback`: what each check that it last reported failing affects.
+    # Only for a former member that discovery may list: what each check that was last seen failing affects.
     failed_scopes: tuple[tuple[str, ...] | None, ...] | UnsetType = UNSET
     absent: bool | UnsetType = UNSET  # true if it left, and has not returned within `notify.left_after_s`
     fallback: Fallback | UnsetType = UNSET
@@ -90,6 +91,7 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     restarted: bool | UnsetType = UNSET  # true if it is `starting` after a restart of gossipd alone
     # Only for a dead member whose probes time out: whether its host still accepts them, if that is known.
     accepts_connections: bool | UnsetType = UNSET
+    presumed: Presumption | UnsetType = UNSET  # only for a dead member that discovery may still list
 
     @cached_property
     def entry(self) -> Entry:
@@ -306,6 +308,8 @@ def build_prometheus_labels(
     address: str, name: str, state: int | None, status: str, tags: Mapping[str, str], health: str
 ) -> dict[str, str]:
     """Return a member's `__meta_gossipd_*` labels, for `/sd` and templates."""
+    if status == "dead" and health == "healthy":
+        health = "unknown"
     found = {
         "__meta_gossipd_address": address,
         "__meta_gossipd_name": name,

@@ -294,7 +294,8 @@ class NodeViews:
             failed_scopes=list_failed_scopes(health) if tombstone.state is MemberState.LEFT else UNSET,
             **fields,
         )
-        return self.fallback.apply(view, tombstone)
+        view = self.fallback.apply(view, tombstone)
+        return self.fallback.presume(view, tombstone) if tombstone.is_presumed else view
 
     def recently_dead(self, now: Instant) -> list[MemberView]:
         """Return up to `MAX_DEAD_IN_METRICS` dead members, the most recent death first."""

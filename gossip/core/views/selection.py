@@ -1,8 +1,11 @@
 """The selection rule: which members service discovery returns for a query.
 
-DNS, `/sd`, templates, the library and `roll` all call `select`. It applies the query's filters, puts each
-remaining member into a `Tier`, and returns the best tier that is not empty, much like Envoy's priority
-levels. Returning any tier but the first is *failing open*: a host that may not answer is better than no host.
+DNS, the catalog, templates, the library and `roll` all call `select`. It applies the query's filters, puts
+each remaining member into a `Tier`, and returns the best tier that is not empty, much like Envoy's priority
+levels. If no member is healthy, it falls back to those that gossipd is unsure of, because the fault may be
+gossipd's. It does not fall back to a member that has itself said no, by a check or a drain: that may be a
+replica, or a host whose disk is being replaced. Only `fail_open = true` overrules a check.
+
 `services.py` applies the same function to the instances of a named service, which may also be listed by a
 fallback check (`fallback.py`).
 
@@ -23,8 +26,12 @@ from gossip.core.wire.address import parse_port
 if TYPE_CHECKING:
     from msgspec import UnsetType
 
+    from gossip.core.settings import FailOpen
+
 DEPARTED_S: Final = 10.0  # how long a member that left may still be returned; enough to restart gossipd
 _ROLE_TAG: Final = "role"
+_METRICS_TAG: Final = "metrics"  # the port that Prometheus scrapes, in the samples
+_LOWEST_PORT: Final = 21  # FTP's; a tag with a lower number is a rack, a shard or a version
 
 # The instances of a host that are listed only by a fallback check: their port tags, by service.
 Fallback = Mapping[str, Sequence[str]]
@@ -36,7 +43,7 @@ class Tier(IntEnum):
     HEALTHY = 1
     DEGRADED = 2  # healthy, but flapping or unreachable from this node
     UNHEALTHY = 3  # including a member that is still starting after `health.startup_s`
-    DEPARTED = 4  # it left within `DEPARTED_S`, and was not drained
+    DEPARTED = 4  # not drained, and it left within `DEPARTED_S` or is presumed (`membership/presumption.py`)
     DRAINED = 5
     EXCLUDED = 6  # starting, unconfirmed, dead, banned or long gone; returned only as `_rank` says
 
@@ -51,7 +58,7 @@ class Service(NamedTuple):
     name: str
     tags: tuple[tuple[str, str], ...] = ()
     port_tags: tuple[str, ...] = ()
-    fail_open: bool | None = None
+    fail_open: FailOpen | None = None
     certified: bool = False
 
     def __str__(self) -> str:
@@ -67,13 +74,13 @@ class Policy(NamedTuple):
     """The `[health]` settings of the node that answers the query, and its services, sorted by name."""
 
     keep_ill: bool = False
-    fail_open: bool = True
+    fail_open: FailOpen = "unsure"
     services: tuple[Service, ...] = ()
 
     def __repr__(self) -> str:
         """Omit empty `services`: the default's text is part of the released signature of `gossip.Member`."""
         services = f", services={self.services}" if self.services else ""
-        return f"Policy(keep_ill={self.keep_ill}, fail_open={self.fail_open}{services})"
+        return f"Policy(keep_ill={self.keep_ill}, fail_open={self.fail_open!r}{services})"
 
     def find_service(self, name: str) -> Service | None:
         """Return the service with this name, or None. Case is ignored, as in DNS."""
@@ -108,11 +115,13 @@ class Availability(NamedTuple):
     """The facts that decide a member's tier: its connectivity (`base`), and its reported impairments.
 
     `is_restart` is true if the member is not drained, and is starting after a restart of gossipd alone.
+    `is_presumed_healthy` is true for a dead member while this node is losing all its peers.
     """
 
     base: Tier = Tier.HEALTHY
     problems: tuple[Impairment, ...] = ()  # the name is in the released signature of `gossip.Member`
     is_restart: bool = False
+    is_presumed_healthy: bool = False
 
     def __repr__(self) -> str:
         """Omit the default of `is_restart`, as `Policy` does with its services."""
@@ -123,9 +132,9 @@ class Availability(NamedTuple):
         """Omit `is_restart` from pickles, because released versions must be able to read them."""
         return Availability, (self.base, self.problems)
 
-    def with_drain(self) -> Availability:
-        """Return what the availability of a live member will be once it is drained."""
-        return Availability(self.base, (*self.problems, Impairment(Tier.DRAINED)))
+    def without_drain(self) -> Availability:
+        """Return what the availability of a live member would be if it were not drained."""
+        return self._replace(problems=tuple(each for each in self.problems if each.tier is not Tier.DRAINED))
 
 
 AVAILABLE: Final = Availability()
@@ -206,27 +215,29 @@ def select(members: Iterable[_Member], query: Query, policy: Policy) -> list[_Me
         if query.matches(member.tags):
             tiers.setdefault(_rank(member, query, policy), []).append(member)
     best = min(tiers, default=Tier.EXCLUDED)
-    if best > (Tier.DRAINED if policy.fail_open else Tier.HEALTHY):
-        return []
-    if all(find_tier(each, query, policy) is Tier.EXCLUDED for each in tiers[best]):
-        # A starting host's application may be down, so a drained host that passes its checks is safer.
-        passing = [each for each in tiers.get(Tier.DRAINED, ()) if not _is_failing(each, query)]
-        return passing or tiers[best]
-    return tiers[best]
+    if policy.fail_open is True:
+        is_listed = best < Tier.DRAINED
+    elif policy.fail_open == "unsure":
+        is_listed = best < Tier.UNHEALTHY
+    else:
+        is_listed = best == Tier.HEALTHY
+    return tiers[best] if is_listed else []
 
 
 def _rank(member: Selectable, query: Query, policy: Policy) -> float:
     """Return a member's tier, with two exceptions.
 
-    A member that was healthy when it left ranks above failing members. One that is starting after a restart
+    A member that was healthy when it went ranks above failing members. One that is starting after a restart
     of gossipd alone ranks with them, because its application probably runs, and its check may be mistyped.
     """
-    base, _, is_restart = member.availability
-    if base is Tier.DEPARTED and not _is_failing(member, query):
+    availability = member.availability
+    if availability.base is Tier.DEPARTED and (policy.keep_ill or not _is_failing(member, query)):
+        if availability.is_presumed_healthy and policy.fail_open:
+            return Tier.HEALTHY
         return (Tier.DEGRADED + Tier.UNHEALTHY) / 2
     tier = find_tier(member, query, policy)
-    if is_restart and tier is Tier.EXCLUDED:
-        return max(base, Tier.UNHEALTHY)
+    if availability.is_restart and tier is Tier.EXCLUDED:
+        return max(availability.base, Tier.UNHEALTHY)
     return tier
 
 
@@ -240,36 +251,40 @@ def _is_failing(member: Selectable, query: Query) -> bool:
 
 def find_tier(member: Selectable, query: Query, policy: Policy) -> Tier:
     """Return the tier of a member that matches `query`. Its worst relevant impairment decides."""
-    base, impairments, _ = member.availability
+    base = member.availability.base
+    impairments = member.availability.problems
     if policy.keep_ill or not impairments:
         return base
     return max([base, *(tier for tier, affects in impairments if query.is_affected(affects, member.tags))])
 
 
-def list_services(tags: Mapping[str, str]) -> Iterator[Query]:
-    """Yield the queries that send traffic to a host with these tags: its role, each port, and both together.
+def _list_port_tags(tags: Mapping[str, str]) -> list[str]:
+    """Return the tags that seem to hold the port of a service. Monitoring is not a service."""
+    ports = {name: parse_port(value) or 0 for name, value in sorted(tags.items())}
+    return [name for name, port in ports.items() if port >= _LOWEST_PORT and name != _METRICS_TAG]
 
-    Any tag whose value is a valid port number counts as a port tag.
-    """
+
+def list_services(tags: Mapping[str, str]) -> Iterator[Query]:
+    """Yield the queries that send traffic to a host with these tags: its role, each port, and both."""
     role = ((_ROLE_TAG, tags[_ROLE_TAG]),) if tags.get(_ROLE_TAG) else ()
-    ports = [name for name, value in sorted(tags.items()) if parse_port(value) is not None]
+    ports = _list_port_tags(tags)
     if role:
         yield Query(role)
     yield from (Query((), (name,)) for name in ports)
     yield from (Query(role, (name,)) for name in ports if role)
 
 
-def find_served(member: Selectable, members: Sequence[Selectable], policy: Policy) -> list[Query]:
-    """Return the services for which discovery lists `member`, which must be one of `members`.
+def find_unserved(services: Iterable[Query], members: Sequence[Selectable], policy: Policy) -> list[Query]:
+    """Return those of a host's `services` that none of `members` can take over.
 
     A role at a port is omitted if the result has the role or the port alone.
     """
-    served: list[Query] = []
-    for query in list_services(member.tags):
-        is_implied = Query(query.tags) in served or Query((), query.port_tags) in served
-        if not is_implied and any(each is member for each in select(members, query, policy)):
-            served.append(query)
-    return served
+    unserved: list[Query] = []
+    for query in services:
+        is_implied = Query(query.tags) in unserved or Query((), query.port_tags) in unserved
+        if not is_implied and not select(members, query, policy):
+            unserved.append(query)
+    return unserved
 
 
 # Reading a node's member rows.
@@ -318,11 +333,23 @@ class Condition(CheckReport[Check], Protocol):
     def fallback(self) -> Fallback | UnsetType: ...
     @property
     def restarted(self) -> bool | UnsetType: ...
+    @property
+    def presumed(self) -> str | UnsetType: ...
+    @property
+    def tags(self) -> Mapping[str, str]: ...
 
 
 def is_present(view: Condition) -> bool:
-    """Return whether a host exists for queries by tag or name: it is a member, or has only just left."""
-    return view.status in ("ok", "suspect") or find_departure_left_s(view) > 0
+    """Return whether a host exists for queries by tag or name: a member, presumed, or only just gone."""
+    return view.status in ("ok", "suspect") or bool(view.presumed) or find_departure_left_s(view) > 0
+
+
+def is_monitored(view: Condition) -> bool:
+    """Return whether Prometheus should scrape a host. Without the dead ones, `up == 0` could never fire."""
+    if view.status == "dead":
+        may_be_retired = view.unconfirmed and not view.presumed
+        return not (view.displaced or may_be_retired)
+    return view.status in ("ok", "suspect")
 
 
 def is_in_catalog(view: Condition) -> bool:
@@ -346,20 +373,42 @@ def find_departure_left_s(view: Condition) -> float:
 
 def find_availability(view: Condition) -> Availability:
     """Return the availability of a member or tombstone."""
-    if find_departure_left_s(view):
+    if view.presumed or find_departure_left_s(view):
         tier = Tier.EXCLUDED if view.starting else Tier.UNHEALTHY
-        failed = tuple(Impairment(tier, scope) for scope in view.failed_scopes or ())
-        return Availability(Tier.DEPARTED, failed, is_restart=bool(view.starting))
+        failed = [Impairment(tier, scope) for scope in view.failed_scopes or ()]
+        return Availability(
+            Tier.DEPARTED,
+            _add_host_impairment(failed, view.tags),
+            is_restart=bool(view.restarted),
+            is_presumed_healthy=view.presumed == "healthy",
+        )
     if view.unconfirmed or view.status not in ("ok", "suspect"):
         # An instance that a fallback check lists keeps these, because a further filter may name one.
         scopes = view.failed_scopes if view.fallback else ()
         return Availability(Tier.EXCLUDED, tuple(Impairment(Tier.EXCLUDED, scope) for scope in scopes or ()))
     if view.usable and not view.unhealthy_reason:
         return AVAILABLE
-    impairments = tuple(_find_impairments(view))
+    impairments = _add_host_impairment([*_find_impairments(view)], view.tags)
     is_unstable = view.unreachable_s is not None or view.flapping_s is not None
     base = Tier.DEGRADED if is_unstable or not impairments else Tier.HEALTHY
     return Availability(base, impairments, is_restart=bool(view.restarted) and view.drained is None)
+
+
+def _add_host_impairment(impairments: list[Impairment], tags: Mapping[str, str]) -> tuple[Impairment, ...]:
+    """Return `impairments`, and one for the whole host if their scopes cover all its ports.
+
+    A check with `affects = ["http"]` does not count for the query `role=web`. But if the host has no other
+    port, then nothing works on it, and that query must not return it.
+    """
+    scoped = [each for each in impairments if each.affects]
+    tiers = []
+    for name in _list_port_tags(tags) if scoped else ():
+        covering = [each.tier for each in scoped if is_tag_in_scope(name, tags[name], each.affects or ())]
+        tiers.append(max(covering, default=Tier.HEALTHY))
+    best = min(tiers, default=Tier.HEALTHY)
+    if best is Tier.HEALTHY:
+        return tuple(impairments)
+    return (*impairments, Impairment(best))
 
 
 def _find_impairments(view: Condition) -> Iterator[Impairment]:

@@ -58,6 +58,11 @@ class Instance(NamedTuple, Generic[_Member]):
         """Whether the instance is in the best tier."""
         return self.tier is Tier.HEALTHY
 
+    @property
+    def is_impaired(self) -> bool:
+        """Whether the host has said no for this instance, by a check or a drain."""
+        return any(each.affects is None for each in self.availability.problems)
+
 
 def list_instances(
     service: Service,
@@ -87,12 +92,11 @@ def _apply_scopes(member: Selectable, query: Query) -> Availability:
 
     The other problems keep their scopes, because a further filter may name them.
     """
-    base, problems, is_restart = member.availability
     widened = (
         each._replace(affects=None) if query.is_affected(each.affects, member.tags) else each
-        for each in problems
+        for each in member.availability.problems
     )
-    return Availability(base, tuple(widened), is_restart)
+    return member.availability._replace(problems=tuple(widened))
 
 
 def select_instances(

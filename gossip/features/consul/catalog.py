@@ -1,9 +1,9 @@
 """A node's members and services at one moment, in the JSON shapes of Consul's API.
 
 Each member is a Consul node with the check `serfHealth`, which is critical once the member is dead. Each
-instance has one more check, which passes exactly if the selection rule returns the instance. A client that
-filters by checks therefore gets the same instances as one that asks for `?passing`, also when failing open.
-For the same reason, `serfHealth` passes beside an instance that a fallback check lists.
+instance has one more check, which passes if the selection rule returns the instance, unless the host itself
+reports a failure or a drain. A client that filters by checks therefore gets the same instances as one that
+asks for `?passing`. For the same reason, `serfHealth` passes for a lost host that discovery still lists.
 
 Methods that take an `index` put it into the `ModifyIndex` of each object.
 """
@@ -76,7 +76,7 @@ class Catalog:
                 ],
             }
             for each in self._find_instances(name, tags)
-            if each.is_listed or not only_passing
+            if _is_passing(each) or not only_passing
         ]
 
     def list_checks(self, index: int) -> list[Json]:
@@ -147,7 +147,9 @@ class Catalog:
 
     def _build_node_check(self, view: MemberView, index: int, instance: InstanceReport | None = None) -> Json:
         """Return the check of a host, on its own or beside one instance."""
-        if is_present(view):
+        if view.presumed:
+            status, output = "passing", "unknown, because this node has lost all its peers"
+        elif is_present(view):
             status, output = "passing", "alive"
         elif is_discoverable(view) and (instance is None or instance.is_fallback):
             status, output = "passing", f"{view.status}, but a fallback check passes"
@@ -176,12 +178,16 @@ class Catalog:
         return self._build_node_check(self._by_address[instance.member], index) | {
             "CheckID": f"service:{service_id}",
             "Name": f"Service '{name}' check",
-            "Status": "passing" if instance.is_listed else "critical",
+            "Status": "passing" if _is_passing(instance) else "critical",
             "Output": ": ".join(filter(None, [instance.address, instance.health, instance.reason])),
             "ServiceID": service_id,
             "ServiceName": name,
             "ServiceTags": self._consul_tags.get(name, ()),
         }
+
+
+def _is_passing(instance: InstanceReport) -> bool:
+    return instance.is_listed and not instance.is_impaired
 
 
 def _identify_node(view: MemberView) -> str:

@@ -23,8 +23,8 @@ from gossip.core.views.models import (
     classify_health,
     filter_former_members,
 )
-from gossip.core.views.selection import Policy, Query, Service, build_query
-from gossip.core.views.services import list_instances, select_instances
+from gossip.core.views.selection import Query, Service, build_query, is_monitored
+from gossip.core.views.services import list_instances
 from gossip.core.wire.address import Address
 from gossip.server.api import RunningNode
 from gossip.server.commands import as_json, overview
@@ -46,7 +46,6 @@ gossipd {node}
 /readyz   200 if the node is ready and has joined; otherwise 503 and the reason
 /members  the members as JSON, and those that died or left; /members?state=7 lists only those with state 7
 /sd       the members as Prometheus targets; filter with /sd?port_tag=metrics&role=api
-          /sd?keep_ill=true also lists the members that are out of service
           /sd?service=shop lists the instances of a named service
 /v1/...   Consul's read-only catalog API, if this node defines services
 """
@@ -150,9 +149,9 @@ class HttpEndpoints:
     def _targets(self, query: str, accept: str) -> HttpResponse:
         """Serve /sd: the members with the queried tags, as targets for Prometheus's `http_sd_configs`.
 
-        `port_tag` names the tag that holds each target's port. `keep_ill=true` also lists the members that
-        are out of service. `service` names a service if this node defines it, and is otherwise a tag. Returns
-        503 while the member list may be incomplete, so that Prometheus keeps its previous targets.
+        `port_tag` names the tag that holds each target's port. `service` names a service if this node defines
+        it, and is otherwise a tag. Returns 503 while the member list may be incomplete, so that Prometheus
+        keeps its previous targets.
         """
         problem = self._readiness.why_not_discoverable()
         if problem is not None:
@@ -171,9 +170,7 @@ class HttpEndpoints:
             return text_response(
                 "400 Bad Request", "?port_tag=: expected the name of the tag that has the port"
             )
-        keep_ill = tags.pop("keep_ill", "false")
-        if keep_ill not in ("true", "false"):
-            return text_response("400 Bad Request", f"?keep_ill={sanitize(keep_ill)}: expected true or false")
+        tags.pop("keep_ill", None)  # it asks for what is always listed, and must not count as a tag
         directory = self._node.directory
         policy = directory.policy
         if service := policy.find_service(name := tags.get("service", "")):
@@ -190,10 +187,7 @@ class HttpEndpoints:
         topic = (Index.SERVICE, service.name) if service else _find_topic(wanted)
 
         def build() -> bytes:
-            hosts = directory.list_hosts(topic)
-            return _encode_targets(
-                hosts, service or Service(""), wanted, None if keep_ill == "true" else policy
-            )
+            return _encode_targets(directory.list_hosts(topic), service or Service(""), wanted)
 
         revision = directory.revision_of(topic, with_state=True)
         body = directory.remember(("/sd", query), revision, build, lambda body: len(body) + len(query))
@@ -205,19 +199,14 @@ def _find_topic(query: Query) -> Topic:
     return next(((name.lower(), value.lower()) for name, value in query.tags if value), ALL_HOSTS)
 
 
-def _encode_targets(
-    hosts: list[MemberView], service: Service, filters: Query, policy: Policy | None
-) -> bytes:
-    """Encode a service's instances as targets, this node first. Without `policy`, all live ones are listed.
+def _encode_targets(hosts: list[MemberView], service: Service, filters: Query) -> bytes:
+    """Encode a service's instances as targets, this node first. Monitoring needs them whatever their health.
 
     A nameless service stands for all members. A port tag in `filters` replaces the instances' ports.
     """
     instances = list_instances(service, in_slices(sorted(hosts, key=lambda view: not view.is_own)))
-    if policy is None:
-        live = (each for each in instances if each.is_fallback or not each.member.tombstone_status)
-        chosen = [each for each in live if filters.matches(each.tags)]
-    else:
-        chosen = select_instances(service, in_slices(instances), policy, filters)
+    monitored = (each for each in instances if each.is_fallback or is_monitored(each.member))
+    chosen = [each for each in monitored if filters.matches(each.tags)]
     groups = {}
     for instance in in_slices(chosen):
         view = instance.member

@@ -194,7 +194,7 @@ class HostUpdate:
         return self._read_view().own
 
     def _find_exposure(self) -> str:
-        """Return why the drained host still gets traffic, or "". Others may have failed during the drain."""
+        """Return why the traffic has not moved to other hosts, or "". They may have failed meanwhile."""
         if self._control.may_update_in_service:
             return ""
         live, _ = members_from_view(self._read_view())

@@ -14,7 +14,7 @@ from gossip.common.control.members import TemplateMember, members_from_view
 from gossip.common.control.rows import ClusterView
 from gossip.common.presentation.member_text import join_with_and
 from gossip.common.usage.selector import Selector
-from gossip.core.views.selection import Policy, Query, Tier, find_served, find_tier, list_services, select
+from gossip.core.views.selection import Policy, find_unserved, list_services, select
 
 DRAIN_REASON: Final = "gossipd roll"  # `roll` undrains only hosts drained with this reason
 _RACK_TAG: Final = "rack"  # the tag that names a failure domain
@@ -141,39 +141,39 @@ def _advise_retiring(member: TemplateMember) -> str:
 
 def _find_lost_service(batch: Sequence[TemplateMember], others: Sequence[TemplateMember]) -> str:
     """Describe a service that is healthy in `batch` and unhealthy on all `others` that offer it, or ""."""
-
-    others = [*map(_without_restart, others)]
-
-    def is_healthy(member: TemplateMember, service: Query) -> bool:
-        return find_tier(member, service, Policy()) < Tier.UNHEALTHY
-
     for member in batch:
         for service in list_services(member.tags):
-            best = select(others, service, Policy())
-            if best and is_healthy(member, service) and not is_healthy(best[0], service):
+            offering = [each for each in others if service.matches(each.tags)]
+            if offering and select([member], service, Policy()) and not select(offering, service, Policy()):
                 return f"no other host in the group is healthy for {service}"
     return ""
 
 
 def find_exposure(members: Iterable[TemplateMember], batch: Sequence[TemplateMember], policy: Policy) -> str:
-    """Return why service discovery would return a host of `batch` in spite of its drain, or "".
+    """Return why the drain of `batch` would not move its traffic to other hosts, or "".
 
-    `members` is the whole cluster. Members that have just left do not count, because they soon drop out.
+    `members` is the whole cluster now, and `batch` is as `roll` found it. Members that have just left do not
+    count, because they soon drop out.
     """
-    names = {member.id: member.name for member in batch}
-    after = [
-        replace(member, availability=member.availability.with_drain()) if member.id in names else member
-        for member in map(_without_restart, members)
-        if member.health in LIVE_STATUSES
-    ]
-    for member in after:
-        if member.id in names and (served := find_served(member, after, policy)):
-            services = join_with_and([*map(str, served)])
-            why = "health.keep_ill is set" if policy.keep_ill else "no other host can take over"
-            return f"service discovery would still return {names[member.id]} for {services} ({why})"
+    live = {member.id: member for member in members if member.health in LIVE_STATUSES}
+    ids = {member.id for member in batch}
+    others = [member for member in live.values() if member.id not in ids]
+    rules = [Policy()]
+    if policy.fail_open is True:  # a service must then also keep its last failing host, which gets traffic
+        rules.append(Policy(fail_open=True))
+    for member in batch:
+        now = live.get(member.id)
+        if now is None:
+            continue
+        offered = [*list_services(now.tags)]
+        if policy.keep_ill and offered:
+            return f"service discovery would still return {member.name} (health.keep_ill is set)"
+        if is_manually_drained(member):
+            continue
+        # A host that is already out of a service cannot empty it, and its repair must be possible.
+        undrained = replace(now, availability=now.availability.without_drain())
+        for rule in rules:
+            served = [service for service in offered if select([undrained], service, rule)]
+            if lost := find_unserved(served, others, rule):
+                return f"no other host can take over {join_with_and([*map(str, lost)])} from {member.name}"
     return ""
-
-
-def _without_restart(member: TemplateMember) -> TemplateMember:
-    """Discovery may fail open to a starting host, but a deploy must not count on it to take over."""
-    return replace(member, availability=member.availability._replace(is_restart=False))

@@ -21,7 +21,7 @@ import jinja2
 from jinja2.loaders import split_template_path
 
 from gossip.common.control.client import LIVE_STATUSES
-from gossip.common.control.members import TemplateMember, list_departed, members_from_view
+from gossip.common.control.members import TemplateMember, list_former, members_from_view
 from gossip.common.control.rows import ClusterView
 from gossip.common.usage.selector import Selector, SelectorError, parse_selector
 from gossip.common.util.paths import expand_path
@@ -128,8 +128,8 @@ class Template:
         """
         live, dead = members_from_view(view)
         pool = live
-        if departed := list_departed(view):  # a host keeps its place when its node goes, which saves a reload
-            pool = sorted([*live, *departed], key=lambda member: Address.parse(member.id).sort_key)
+        if former := list_former(view):  # a host keeps its place when its node goes, which saves a reload
+            pool = sorted([*live, *former], key=lambda member: Address.parse(member.id).sort_key)
         members = _select_by_options(pool, tags, view)
         if not members.everyone and (typo := next(filter(None, map(find_filter_typo, tags)), "")):
             raise TemplateError(f"no member has {printable(' and '.join(tags), 200)}: {typo}")
@@ -226,19 +226,21 @@ class UsableMembers(list[TemplateMember]):
     """The members that the selection rule returns for `query`, out of `pool`.
 
     The pool is kept, so that a further filter selects afresh. `everyone` holds its members that match the
-    query, whatever their health, except for former members that no fallback check lists.
+    query, whatever their health, except for former members that are neither presumed nor listed by a fallback
+    check. `monitored` also has the dead ones.
     """
 
     def __init__(self, pool: Sequence[TemplateMember], query: Query) -> None:
         self.query = query
         self.pool = [member for member in pool if query.matches(member.tags)]
-        self.everyone = _dedupe(
-            member
-            for member in self.pool
-            if member.health in LIVE_STATUSES or member.availability.base is Tier.HEALTHY
-        )
+        self.everyone = _dedupe(filter(_seems_running, self.pool))
+        self.monitored = _dedupe(each for each in self.pool if each.is_monitored or _seems_running(each))
         chosen = select(self.pool, query, pool[0].policy) if pool else []
         super().__init__(replace(member, selected_by=query) for member in _dedupe(chosen))
+
+
+def _seems_running(member: TemplateMember) -> bool:
+    return member.health in LIVE_STATUSES or bool(member.presumed) or member.availability.base is Tier.HEALTHY
 
 
 def _dedupe(members: Iterable[TemplateMember]) -> list[TemplateMember]:

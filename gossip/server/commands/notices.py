@@ -13,7 +13,7 @@ from gossip.common.presentation.phrases import (
 )
 from gossip.common.presentation.problem_text import describe_problem
 from gossip.core import events, user_messages
-from gossip.core.fallback_events import FallbackEnded, FallbackListed
+from gossip.core.fallback_events import FallbackEnded, FallbackListed, MemberPresumed
 from gossip.core.problem_events import ProblemAnnounced, ProblemWithdrawn
 from gossip.core.settings import SettingDifference
 from gossip.core.views.models import MemberView
@@ -45,6 +45,9 @@ def format_notice(event: events.Event, view_of: Callable[[Address], MemberView])
         instance = f"{event.named_service} on {_member_label(event.endpoint, view_of(event.member).name)}"
         how = "listed only" if isinstance(event, FallbackListed) else "no longer listed"
         return style_event_line(event, f"{instance} is {how} by its fallback check")
+    if isinstance(event, MemberPresumed) and event.presumed == "dead":  # likewise
+        who = _member_label(event.member, view_of(event.member).name)
+        return style_event_line(event, f"{who} is still dead, so discovery no longer falls back to it")
     text = _member_notice(event, lambda node: _member_label(node, view_of(node).name))
     return None if text is None else style_event_line(event, text)
 

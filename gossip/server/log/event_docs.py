@@ -159,6 +159,7 @@ FIELD_DOCS: Final[Mapping[str, str]] = {
     "affects": "the tags that each check affects, possibly none; a check not listed affects the whole host",
     "undrained": "whether a drain of the host has just ended",
     "drained": "the reason for draining, if the host is drained; may be empty",
+    "presumed": "how service discovery treats the dead member: `healthy`, `unsure` or `dead`",
     "problem": "`gossipd:KIND` or `gossipd:KIND:SUBJECT`, with a kind of problem as in `status --json`",
     "since": "when the problem began, in Unix seconds",
 }

@@ -15,7 +15,14 @@ from gossip.ops.deploy.roll_plan import find_blocker, read_members
 from gossip.ops.follow.templates import Template
 from gossip.server.commands.registry import run_command
 from gossip.server.problems.listing import list_drain_warnings, read_problems
-from tests.integration.features.test_services import ask_everyone, open_library, read_sd, read_servers
+from tests.integration.features.test_services import (
+    ask_everyone,
+    ask_sd,
+    open_library,
+    read_sd,
+    read_servers,
+    read_srv,
+)
 from tests.integration.server.test_directory import OWN, Outputs, act, make_settings
 from tests.support.rows import decode_view
 
@@ -98,6 +105,55 @@ def test_a_working_instance_has_no_gap_and_goes_when_it_fails(fault, condition):
     assert site.watch(1) == ["2"]
 
 
+def cut_off(site):
+    site.world.network.filters.append(isolate({OWN}))
+    site.world.streams.watch_for_silence()
+
+
+def test_a_node_that_has_lost_all_its_peers_keeps_every_list_without_a_check():
+    def read_lists():
+        names = [site.ask_dns(name) for name in ("web.role", "_http._tcp.web.role", "one.node")]
+        return names, [
+            Template(name, {}).render(decode_view(site.view), [], "") for name in ("nginx", "hosts")
+        ]
+
+    site = Site()
+    site.results.services = []
+    before = read_lists()
+    cut_off(site)
+    assert site.watch(25) == ["12"]
+    assert [view.status for view in site.blacklist()] == ["dead", "dead"]
+    assert read_lists() == before
+    assert site.show()[0].endswith("0 of 2 healthy, but discovery returns 2")
+
+
+def test_a_failing_check_overrules_the_last_list():
+    site = Site()
+    cut_off(site)
+    site.watch(15)
+    site.broken = {"10.1.0.1:80", "10.1.0.2:80"}
+    for host in (ONE, TWO):
+        site.results.store_failed(host, {"shop": "failing"})
+    assert site.watch(1) == [""]
+    assert len(site.ask_dns("_redis._tcp.web.role")[1]) == 4, "an SRV and an A record for each host"
+
+
+def test_monitoring_keeps_a_dead_host_until_it_is_retired():
+    def read_targets():
+        rendered = Template("prometheus", {"port_tag": "http"}).render(
+            decode_view(site.view), ["role=web"], ""
+        )
+        assert json.loads(rendered) == json.loads(ask_sd(site, "role=web&port_tag=http").body)
+        return [each["labels"]["__meta_gossipd_health"] for each in json.loads(rendered)]
+
+    site = Site()
+    site.world.kill(ONE)
+    site.world.run_until(60)
+    assert read_targets() == ["unknown", "healthy"]
+    act(site.world, OWN, "retire", ONE)
+    assert read_targets() == ["healthy"]
+
+
 def test_a_node_in_a_crash_loop_stays_listed():
     site = Site()
     for _ in range(3):
@@ -165,8 +221,8 @@ def test_each_instance_of_a_host_is_judged_on_its_own():
     site.world.kill(ONE)
     site.world.stop(TWO)
     site.watch(12)
-    assert read_sd(site, "service=shop") == ["10.1.0.1:80", "10.1.0.2:6379"]
-    assert read_sd(site, "service=shop&port_tag=redis") == ["10.1.0.2:6379"]
+    assert read_srv(site, "shop.service") == ["10.1.0.1:80", "10.1.0.2:6379"]
+    assert read_srv(site, "_redis._tcp.shop.service") == ["10.1.0.2:6379"]
     assert "two 10.1.0.2:80 left out left" in site.show()
 
 

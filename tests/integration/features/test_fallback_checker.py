@@ -186,7 +186,7 @@ def test_a_changed_setting_applies_without_a_gap(site):
     assert site.list_events() == ["listed"]
     configure(site.lb, "services.shop.fallback_check=")
     site.wait_for("ended")
-    assert site.count_listed() == 0
+    assert not any(view.fallback for view in site.lb.daemon.blacklist())
     configure(site.lb, "services.shop.fallback_check=tcp://{address}")
     site.wait_for("listed")
 

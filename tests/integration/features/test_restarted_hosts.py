@@ -17,7 +17,8 @@ def fail_at_start(site, host, *, is_restart=True):
 
 
 @pytest.mark.parametrize(
-    ("is_restart", "fail_open", "listed"), [(True, "true", "12"), (False, "true", ""), (True, "false", "")]
+    ("is_restart", "fail_open", "listed"),
+    [(True, "true", "12"), (False, "true", ""), (True, "false", ""), (True, "unsure", "")],
 )
 def test_a_mistyped_check_is_rolled_out_and_corrected(is_restart, fail_open, listed):
     site = Site(f"services.shop.fail_open={fail_open}")
@@ -31,19 +32,17 @@ def test_a_mistyped_check_is_rolled_out_and_corrected(is_restart, fail_open, lis
 
 
 @pytest.mark.parametrize("is_restarting_again", [False, True])
-def test_a_drained_host_comes_first_only_while_it_passes_its_checks(is_restarting_again):
-    site = Site("services.shop.fallback_check=")
+def test_failing_open_prefers_a_starting_host_to_a_drained_one(is_restarting_again):
+    site = Site("services.shop.fallback_check=", "health.fail_open=true")
     act(site.world, TWO, "drain", "")
     fail_at_start(site, ONE)
     if is_restarting_again:
         site.world.stop(ONE)
-    assert site.watch(2) == ["2"]
-    act(site.world, TWO, "set_health_check_result", "app", "refuses connections")
     assert site.watch(2) == ["1"]
 
 
 def test_an_unhealthy_host_does_not_get_all_the_traffic_of_a_starting_one():
-    site = Site()
+    site = Site("health.fail_open=true")
     act(site.world, TWO, "set_health_check_result", "app", "refuses connections")
     fail_at_start(site, ONE)
     assert site.watch(2) == ["12"]
@@ -55,11 +54,11 @@ def test_starting_hosts_do_not_make_a_drain_safe():
     fail_at_start(site, TWO)
     site.world.run_until(41)
     hosts = read_members(decode_view(site.view))
-    assert "would still return" in find_exposure(hosts.values(), [hosts[str(OWN)]], Policy())
+    assert "can take over" in find_exposure(hosts.values(), [hosts[str(OWN)]], Policy(fail_open=True))
     starting = [hosts[str(ONE)], hosts[str(TWO)]]
     assert find_exposure(starting, starting, Policy()) == ""  # so a roll can repair them
     act(site.world, OWN, "drain", "")
-    assert describe_remaining_traffic(site.members()).endswith("this host still gets that traffic")
+    assert describe_remaining_traffic(site.members()).endswith("service discovery returns no host")
 
 
 @pytest.mark.parametrize("drain", [None, FailingCheck("", 5, "gossipd roll")])
@@ -76,30 +75,17 @@ def test_the_mark_displaces_neither_a_scope_nor_the_reason_of_a_drain(drain):
         assert marked.is_restart or size > 360
 
 
-def test_a_starting_host_takes_over_from_no_unhealthy_one():
-    site = Site("tags.role=web", "tags.admin=9000", "checks.app=exec:true")
-    act(site.world, OWN, "set_health_check_result", "app", "HTTP 404")
-    fail_at_start(site, ONE)
-    fail_at_start(site, TWO)
-    site.world.run_until(41)
-    hosts = read_members(decode_view(site.view))
-    assert "for role=web" in find_exposure(hosts.values(), [hosts[str(OWN)]], Policy())
-    act(site.world, OWN, "drain", "")
-    first, second = describe_remaining_traffic(site.members()).split("; ")
-    assert ("port admin" in first, second) == (True, "no other host is ready to serve role=web")
-
-
 def test_the_drain_of_the_only_host_warns_while_it_is_starting():
     site = Site("tags.role=db")
     fail_at_start(site, OWN)
     act(site.world, OWN, "drain", "")
-    assert describe_remaining_traffic(site.members()) == "no other host is ready to serve role=db"
+    assert describe_remaining_traffic(site.members()).startswith("no other host can serve role=db")
 
 
-def test_a_starting_host_does_not_keep_a_replica_from_its_update():
+def test_a_replica_is_not_drained_while_the_only_other_host_is_starting():
     site = Site()
     act(site.world, ONE, "set_health_check_result", "cache", "is a replica")
     fail_at_start(site, TWO)
     site.world.run_until(41)
     hosts = read_members(decode_view(site.view))
-    assert find_blocker([hosts[str(ONE)], hosts[str(TWO)]], [hosts[str(ONE)]]) == ""
+    assert find_blocker([hosts[str(ONE)], hosts[str(TWO)]], [hosts[str(ONE)]]).endswith("for role=web")

@@ -75,12 +75,15 @@ def ask_everyone(site):
     everything = catalog.list_health("shop", (), 1, only_passing=False)
     assert passing == [each for each in everything if {c["Status"] for c in each["Checks"]} == {"passing"}]
     (report,) = json.loads(run_command(site, "services shop --json").lines[0])
+    passes = sorted("{Address}:{Port}".format(**each["Service"]) for each in passing)
+    listed = [each for each in report["instances"] if each["is_listed"]]
+    said_no = ("unhealthy", "starting", "drained")
+    assert not {*passes} & {each["address"] for each in listed if each["health"] in said_no}
+    assert passes == sorted(each["address"] for each in listed if not each.get("is_impaired"))
     return {
         "dns": read_srv(site, "shop.service"),
         "rfc2782": read_srv(site, "_shop._tcp.service"),
-        "sd": read_sd(site, "service=shop"),
         "template": read_servers(NGINX.render(decode_view(site.view), [], "")),
-        "consul": sorted("{Address}:{Port}".format(**each["Service"]) for each in passing),
         "command": sorted(each["address"] for each in report["instances"] if each["is_listed"]),
     }
 
@@ -91,7 +94,8 @@ def ask_everyone(site):
         (["", "no-redis"], [], "1:6379 1:80 2:80"),
         (["shop", "cache"], [], "1:6379 2:80"),
         (["site", "no-redis disk"], [], "2:80"),
-        (["host", "drained"], [], "1:6379 1:80"),
+        (["host", "drained"], [], ""),
+        (["host", "drained"], ["services.shop.fail_open=true"], "1:6379 1:80"),
         (["host", "drained"], ["services.shop.fail_open=false"], ""),
         (["starting-cache", "left"], [], "1:80"),
         (["starting-host", "left no-redis"], [], "2:80"),
@@ -107,7 +111,7 @@ def test_the_rule_applies_instance_by_instance(hosts, sets, wanted):
 @given(
     hosts=st.lists(st.sets(st.sampled_from(CONDITIONS), max_size=2).map(sorted).map(" ".join), max_size=2),
     keep_ill=st.booleans(),
-    fail_open=st.booleans(),
+    fail_open=st.sampled_from([True, False, "unsure"]),
 )
 def test_all_consumers_agree(hosts, keep_ill, fail_open):
     sets = [f"services.shop.fail_open={fail_open}"]
@@ -118,10 +122,20 @@ def test_all_consumers_agree(hosts, keep_ill, fail_open):
     assert found == dict.fromkeys(found, found["dns"])
 
 
+@pytest.mark.parametrize("health", [{}, {"fail_open": True}, {"keep_ill": True}])
+@pytest.mark.parametrize("condition", ["host", "drained", "starting-host", "left host"])
+def test_the_catalog_never_calls_a_host_passing_that_has_said_no(condition, health):
+    catalog = Catalog(make_site(condition, **health).directory, (Index.SERVICE, "shop"))
+    assert catalog.list_health("shop", (), 1, only_passing=True) == []
+    instances = catalog.list_health("shop", (), 1, only_passing=False)
+    assert [each["Checks"][1]["Status"] for each in instances] == ["critical", "critical"]
+
+
 def test_further_filters_narrow_a_service(tmp_path):
     site = make_site("shop", "", "no-redis")
     wanted = ["10.1.0.2:80", "10.1.0.3:80"]
-    assert read_srv(site, "_http._tcp.shop.service") == read_sd(site, "service=shop&port_tag=http") == wanted
+    assert read_srv(site, "_http._tcp.shop.service") == wanted
+    assert read_sd(site, "service=shop&port_tag=http") == ["10.1.0.1:80", *wanted]
     assert read_sd(site, "service=shop&redis=") == ["10.1.0.3:80"]
     assert len(read_sd(site, "service=shop&keep_ill=true")) == 5
     path = tmp_path / "own.j2"
@@ -191,8 +205,9 @@ def test_the_command_says_why_an_instance_is_left_out():
     ("other", "fail_open", "effect"),
     [
         ("", True, None),
-        ("starting-host", True, "this host still gets its traffic"),
+        ("starting-host", True, "discovery returns no host"),
         ("host", True, "only unhealthy hosts get its traffic"),
+        ("host", "unsure", "discovery returns no host"),
         ("host", False, "discovery returns no host"),
     ],
 )

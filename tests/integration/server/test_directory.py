@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.common.config.loader import load_settings
-from gossip.core.views.selection import Query, select
+from gossip.core.views.selection import Query, is_monitored, select
 from gossip.core.wire.address import Address
 from gossip.features.consul.api import ConsulApi
 from gossip.features.dns import DnsZone
@@ -150,8 +150,11 @@ def test_every_output_equals_a_fresh_computation(seed):
         assert flag.is_set() or found["health/service/shop"] == before["health/service/shop"]
         rows = [*outputs.members(), *outputs.blacklist()]
         chosen = select(rows, Query((("role", "web"),)), outputs.status().policy)
+        if not any(row.tags.get("role") == "Web" for row in rows):  # DNS ignores the case
+            listed = {record.split()[-1] for record in found["web.role"][1]}
+            assert listed == {row.entry.address.host for row in chosen}
         assert {each["targets"][0] for each in json.loads(found["role=web"])} == {
-            row.address for row in chosen
+            row.address for row in rows if row.tags.get("role") == "web" and is_monitored(row)
         }
         before = found
 

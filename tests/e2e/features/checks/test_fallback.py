@@ -16,7 +16,7 @@ def test_clients_follow_a_check_that_is_added_during_the_outage(spawn, tmp_path)
 
     first, second = free_ports(2)
     config = tmp_path / "lb.toml"
-    config.write_text('[services.shop]\nport_tag = "http"\n')
+    config.write_text('[services.shop]\nport_tag = "http"\nfail_open = false\n')
     output = tmp_path / "upstream"
     lb = spawn(HeadlessNode, first, "--config", str(config))
     lb.wait_event("control_opened")

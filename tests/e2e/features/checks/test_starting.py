@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import urllib.error
-import urllib.request
 from pathlib import Path
 from typing import Any
 
@@ -21,20 +19,21 @@ def row_of(watcher: Node, name: str) -> dict[str, Any]:
     return next((row for row in rows if row["name"] == name and row["status"] == "ok"), {})
 
 
-def targets(port: int, query: str) -> list[Any] | None:
-    try:
-        with urllib.request.urlopen(f"http://{HOST}:{port}/sd?{query}") as response:
-            return list(json.load(response))
-    except urllib.error.HTTPError as error:
-        error.close()
-        return None
+def serving(role: str) -> list[str]:
+    """Return the options for a service of this role. It fails open, which must not list a starting host."""
+    return settings(services__shop__tags=f"role={role}", services__shop__fail_open="true")
+
+
+def listed(watcher: Node) -> list[str]:
+    (report,) = json.loads(watcher.ask("services --json")[0])
+    return [each["name"] for each in report["instances"] if each["is_listed"]]
 
 
 def test_a_starting_host_is_withheld_and_causes_an_alert_only_if_that_lasts(
     spawn: Spawn, tmp_path: Path
 ) -> None:
-    first, http, slow_port, broken_port, old_port = free_ports(5)
-    own = settings(http__listen=f":{http}", notify__urls="exec:true")
+    first, slow_port, broken_port, old_port = free_ports(4)
+    own = [*serving("web"), *settings(notify__urls="exec:true", notify__problems="false")]
     watcher: Node = spawn(Node, first, *own, *LONG_TIMEOUTS)
     old: Node = spawn(Version051, old_port, "--join", watcher.address, *LONG_TIMEOUTS)
 
@@ -51,12 +50,11 @@ def test_a_starting_host_is_withheld_and_causes_an_alert_only_if_that_lasts(
     start_web(broken_port, "broken", 1)
     (alert,) = watcher.wait_event("people_told")
     assert "broken" in alert["text"]
-    wait_until(lambda: targets(http, "role=web") is not None, "the member list")
-    assert [group["targets"] for group in targets(http, "role=web") or ()] == [[f"{HOST}:{broken_port}"]]
+    assert listed(watcher) == ["broken"]
 
     (tmp_path / "slow").touch()
     watcher.wait_event("member_well", member=f"{HOST}:{slow_port}")
-    assert [group["targets"] for group in targets(http, "role=web") or ()] == [[f"{HOST}:{slow_port}"]]
+    assert listed(watcher) == ["slow"]
     assert len(watcher.events("people_told")) == 1
 
 
@@ -106,33 +104,33 @@ def test_discovery_fails_open_after_a_restart_but_not_after_a_reboot(
             assert (row["excused"], row["drained"], row["more_failing"]) == (["web"], None, 0)
         return web
 
-    first, http, port, old_port = free_ports(4)
-    watcher = spawn(Node, first, *settings(http__listen=f":{http}"), *LONG_TIMEOUTS)
+    first, port, old_port = free_ports(3)
+    watcher = spawn(Node, first, *serving("web"), *LONG_TIMEOUTS)
     old = spawn(Version0140, old_port, "--join", watcher.address, *LONG_TIMEOUTS)
     web = start_web(version, startup_s, checks__first=check)
-    wait_until(lambda: row_of(watcher, "web") and targets(http, "role=web") is not None)
-    wait_until(lambda: len(targets(http, "role=web")) == is_listed)
+    wait_until(lambda: row_of(watcher, "web"))
+    wait_until(lambda: len(listed(watcher)) == is_listed)
     assert web.stop() == 0
     web = start_with_typo(7)
-    assert len(targets(http, "role=web")) == is_listed
+    assert len(listed(watcher)) == is_listed
     assert web.stop() == 0
 
     for path in tmp_path.glob("data/*.boot"):
         path.write_text(f"before {path.read_text()}")
     start_with_typo(8)
-    assert targets(http, "role=web") == []
+    assert listed(watcher) == []
 
 
 def test_a_host_that_gets_its_role_by_a_restart_is_not_listed_before_it_passes(spawn, tmp_path):
-    port, http = free_ports(2)
-    own = settings(node__data_dir=tmp_path, http__listen=f":{http}")
+    (port,) = free_ports(1)
+    own = [*serving("web"), *settings(node__data_dir=tmp_path)]
     bare = spawn(Node, port, *own, "--tag", "rack=3")
     bare.wait_event("control_opened")
     assert bare.stop() == 0
     checks = settings(checks__web="exec:false", health__startup_s=3600)
-    spawn(Node, port, *own, "--tag", "role=web", *checks).wait_event("control_opened")
-    wait_until(lambda: targets(http, "role=web") is not None)
-    assert targets(http, "role=web") == []
+    web = spawn(Node, port, *own, "--tag", "role=web", *checks)
+    web.wait_event("control_opened")
+    assert listed(web) == []
 
 
 @pytest.mark.parametrize(("startup_s", "has_started"), [(1, True), (3600, False)])
@@ -153,9 +151,9 @@ def test_a_reload_of_tags_does_not_make_a_restart_a_reboot(spawn, tmp_path, star
 
 @pytest.mark.parametrize("warming_up", ["exit 1", "sleep 600"], ids=["refuses", "hangs"])
 def test_a_restarted_program_with_its_own_node_is_not_listed_while_it_warms_up(spawn, tmp_path, warming_up):
-    first, http, port = free_ports(3)
-    watcher = spawn(Node, first, *settings(http__listen=f":{http}"), *LONG_TIMEOUTS)
-    watcher.wait_event("http_opened")
+    first, port = free_ports(2)
+    watcher = spawn(Node, first, *serving("api"), *LONG_TIMEOUTS)
+    watcher.wait_event("control_opened")
     ready = tmp_path / "ready"
     own = {
         "node": {"data_dir": str(tmp_path / "data")},
@@ -170,12 +168,12 @@ def test_a_restarted_program_with_its_own_node_is_not_listed_while_it_warms_up(s
 
     ready.touch()
     with start_program():
-        wait_until(lambda: targets(http, "role=api") and row_of(watcher, "api")["usable"])
+        wait_until(lambda: listed(watcher) and row_of(watcher, "api")["usable"])
     watcher.wait_event("member_blacklisted", reason="left")
     ready.unlink()
     with start_program():
         wait_until(lambda: row_of(watcher, "api").get("starting"))
-        assert targets(http, "role=api") == []
+        assert listed(watcher) == []
 
 
 def test_a_failing_check_of_a_restarted_program_keeps_failing_with_its_latest_reason(tmp_path):

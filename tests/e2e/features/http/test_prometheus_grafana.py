@@ -72,12 +72,11 @@ def test_rules_and_dashboard_use_only_what_a_node_exposes() -> None:
         assert used and used <= names, (where, used - names)
 
 
-def test_all_samples_use_the_job_name_of_the_rules_and_keep_unhealthy_hosts() -> None:
+def test_all_samples_use_the_job_name_of_the_rules() -> None:
     text = "".join(path.read_text() for path in (*FOLDER.glob("*.yml"), *(ROOT / "docs").rglob("*.md")))
     (of_an_application,) = prometheus_samples("Scraping a service through the catalog")
     text = text.replace(of_an_application, "")
     assert set(re.findall(r"""job(?:_name: |=")(\w+)""", text)) == {"gossipd"}
-    assert all("keep_ill=true" in url for url in re.findall(r"- url: \S+/sd\S*", text))
 
 
 def test_every_alert_is_tested_and_says_what_to_do() -> None:
@@ -241,7 +240,7 @@ def prometheus(folder: Path, *targets: int) -> Iterator[Prometheus]:
 
 
 @needs_prometheus
-def test_a_real_prometheus_scrapes_two_nodes_answers_every_query_and_drops_the_dead(tmp_path: Path) -> None:
+def test_a_real_prometheus_scrapes_two_nodes_answers_every_query_and_keeps_the_dead(tmp_path: Path) -> None:
     first, second, one, other, here, there = free_ports(6)
     with starting(tmp_path) as start, prometheus(tmp_path, one, other) as server:
         own = settings(http__listen=f":{one}", tags__metrics=here, tags__role="db", suspicion__refused_s=0)
@@ -273,4 +272,9 @@ def test_a_real_prometheus_scrapes_two_nodes_answers_every_query_and_drops_the_d
         left = ("a", "db", f"{HOST}:{here}")
         wait_until(lambda: server.members() == {left, ("b", "", f"{HOST}:{there}")}, "both as targets")
         peer.kill()
-        wait_until(lambda: server.members() == {left}, lambda: f"one target: {server.members()}")
+        wait_until(lambda: server.value('sum(gossipd_members{status="dead"})') == 1, "the death")
+        with urllib.request.urlopen(f"http://{HOST}:{one}/sd?port_tag=metrics") as response:
+            assert [group["labels"]["__meta_gossipd_status"] for group in json.load(response)] == [
+                "ok",
+                "dead",
+            ]

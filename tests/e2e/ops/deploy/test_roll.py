@@ -209,18 +209,14 @@ def test_broken_release_reaches_only_one_host(
 @pytest.mark.parametrize(
     ("setting", "words", "refusal"),
     [
-        (
-            "health.fail_open=true",
-            ["role=db"],
-            "would still return db-1 for role=db (no other host can take over)",
-        ),
-        ("health.keep_ill=true", ["db*"], "would still return db-1 for role=db (health.keep_ill is set)"),
-        ("health.fail_open=true", ["role=db", "--force"], ""),
-        ("health.fail_open=true", ["db-1"], ""),
-        ("health.fail_open=false", ["role=db"], ""),
+        ("health.fail_open=unsure", ["role=db"], "no other host can take over role=db from db-1"),
+        ("health.fail_open=false", ["role=db"], "no other host can take over role=db from db-1"),
+        ("health.keep_ill=true", ["db*"], "would still return db-1 (health.keep_ill is set)"),
+        ("health.fail_open=unsure", ["role=db", "--force"], ""),
+        ("health.fail_open=unsure", ["db-1"], ""),
     ],
 )
-def test_the_only_host_of_a_role_is_updated_only_if_discovery_omits_it(
+def test_the_only_host_of_a_role_is_updated_only_by_name_or_by_force(
     spawn, tmp_path, capfd, setting, words, refusal
 ):
     first, second = free_ports(2)
@@ -233,7 +229,7 @@ def test_the_only_host_of_a_role_is_updated_only_if_discovery_omits_it(
     assert main([*roll, "--", "touch", f"{tmp_path}/done"]) == (1 if refusal else 0)
     out, err = capfd.readouterr()
     assert refusal in err
-    assert ("warning: service discovery would still" in out) == (not refusal and "true" in setting)
+    assert ("warning: no other host can take over" in out) == (not refusal)
     assert (tmp_path / "done").exists() == (not refusal)
 
 

@@ -9,7 +9,7 @@ from tests.support.alerts.simulated_cluster import AlertingCluster
 def site(monkeypatch):
     made = AlertingCluster(monkeypatch, 1)
     for number in (2, 3):
-        made.add(number, role="db", redis="6379")
+        made.add(number, role="db", redis="6379", postgres="5432")
         made.set_checks(number, cache=["redis"], pg=["role=db"], disk=[])
     made.wait(30)
     return made

@@ -45,7 +45,7 @@ def test_the_keys_of_a_service_may_come_from_several_sources(tmp_path, monkeypat
         ("shop.port_tag=8080", "not a port"),
         ("shop.port_tag=http,http", "each tag once"),
         ("shop={port_tag=''}", "expected the name of a tag"),
-        ("shop={port_tag='http', fail_open=2}", "fail_open: expected true or false"),
+        ("shop={port_tag='http', fail_open=2}", "fail_open: expected true, false or"),
         ("shop={tags={role='web'}, fallback_check='tcp://{address}'}", "expected port_tag too"),
         ("shop.fallback_check=exec:curl {address}", "a program belongs under [checks]"),
         ("shop.fallback_check=http://127.0.0.1/health", "write {address} once"),

@@ -231,12 +231,12 @@ def test_failing_open_never_returns_a_starting_host(others: int) -> None:
     starting = MemberView("10.0.0.1:5001", name="new", starting=(FailingCheck("web", 9),), **common)
     failing = [MemberView("10.0.0.2:5001", unhealthy_reason="web fails", **common)][:others]
     views = [starting, *failing]
-    assert select(views, Query(), Policy()) == failing
+    assert select(views, Query(), Policy(fail_open=True)) == failing
     live, _ = members_from_view(decode_view({"rows": msgspec.to_builtins(views)}))
-    assert [member.id for member in tagged(live, role="web")] == [view.address for view in failing]
+    assert [member.id for member in tagged(live, role="web")] == []
     index = NameLookup(
         build_directory(Mock(members=lambda: views, blacklist=list), Settings()), b"\x06gossip\x00"
     )
-    for name, count in (("web.role", others), ("_http._tcp.web.role", others), ("new.node", 1)):
+    for name, count in (("web.role", 0), ("_http._tcp.web.role", 0), ("new.node", 1)):
         found = index.find(name.split("."))
         assert found is not None and sum(map(len, found[0].values())) == count

@@ -234,7 +234,7 @@ def test_a_probe_with_options_gets_the_real_status() -> None:
     assert site.get("/members", method="OPTIONS").body == b""
 
 
-def test_sd_can_keep_the_members_that_are_out_of_service(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sd_keeps_the_members_that_are_out_of_service(monkeypatch: pytest.MonkeyPatch) -> None:
     web = (FailingCheck("web", 9, "HTTP 503"),)
     out = {"unhealthy_reason": "a reason", "usable": False, "failing": web}
     members = [
@@ -250,10 +250,6 @@ def test_sd_can_keep_the_members_that_are_out_of_service(monkeypatch: pytest.Mon
     def health(query: str) -> list[str]:
         return [group["labels"]["__meta_gossipd_health"] for group in json.loads(site.get("/sd", query).body)]
 
-    assert health("") == health("keep_ill=false") == ["healthy"]
-    assert health("keep_ill=true") == ["healthy", "unhealthy", "starting", "drained"]
+    assert health("") == health("keep_ill=true") == ["healthy", "unhealthy", "starting", "drained"]
     live, _ = members_from_view(decode_view({"rows": msgspec.to_builtins(members)}))
-    assert [labels(member, with_health=True)["__meta_gossipd_health"] for member in live] == health(
-        "keep_ill=true"
-    )
-    assert site.get("/sd", "keep_ill=yes").body == b"?keep_ill=yes: expected true or false\n"
+    assert [labels(member, with_health=True)["__meta_gossipd_health"] for member in live] == health("")

@@ -94,7 +94,7 @@ def test_the_command_does_not_start_if_the_last_other_host_dies_during_the_drain
     node.peers = [{**PEER, "tags": {"role": "web"}}]
     monkeypatch.setattr(update, "_pause", lambda *_: node.peers[0].update(status="dead"))
     monkeypatch.setattr(update, "_require_propagated", Mock())
-    with pytest.raises(DeployError, match="would still return web-1 for role=web"):
+    with pytest.raises(DeployError, match="no other host can take over role=web from web-1"):
         update.update(0)
     assert node.own["drained"] is None
     update._run_user_command.assert_not_called()

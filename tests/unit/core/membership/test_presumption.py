@@ -1,0 +1,110 @@
+"""A node that has lost all its peers keeps its last list, in a simulated cluster."""
+
+import pytest
+
+from gossip.core.views.selection import Policy, Query, select
+from gossip.lab.sim.network import isolate
+from gossip.lab.sim.roster import make_node_address as address_of
+from tests.support.core.starts import StartingWorld
+
+WEB = Query((("role", "web"),))
+BALANCER = address_of(1)
+
+
+class Site(StartingWorld):
+    """A balancer, which is node 1, and web servers."""
+
+    def __init__(self, servers, seed=1, cluster=""):
+        super().__init__(seed)
+        self.start(1, "node.data_dir=/var/lib/gossipd", f"node.cluster={cluster}")
+        self.servers = {address_of(number) for number in range(2, servers + 2)}
+        for number in range(2, servers + 2):
+            self.start(number, "tags.role=web", f"node.cluster={cluster}")
+        self.run_for(20)
+
+    def listed(self, fail_open="unsure"):
+        balancer = self.nodes[BALANCER]
+        now = self.read_clock(balancer)
+        hosts = [*balancer.node.views.members(now), *balancer.node.views.tombstones(now)]
+        return {each.entry.address for each in select(hosts, WEB, Policy(fail_open=fail_open))}
+
+    def watch(self, seconds):
+        """Run, and return the different lists that the balancer has meanwhile."""
+        lists = set()
+        for _ in range(seconds * 10):
+            self.run_for(0.1)
+            lists.add(frozenset(self.listed()))
+        return lists
+
+    def cut_off_balancer(self):
+        self.network.filters.append(isolate({BALANCER}))
+        self.streams.watch_for_silence()
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize(("servers", "cluster"), [(1, ""), (2, "shop"), (7, ""), (7, "shop"), (20, "")])
+def test_a_blocked_port_never_shortens_the_list(servers, cluster, seed):
+    site = Site(servers, seed, cluster)
+    site.cut_off_balancer()
+    assert site.watch(40) == {frozenset(site.servers)}
+    assert len(site.nodes[BALANCER].node.table) == 0
+    assert site.listed(fail_open=False) == set()
+    site.network.heal(site.now)
+    assert all(site.watch(15))
+    assert site.listed(fail_open=False) == site.servers
+
+
+def test_a_crash_of_all_other_nodes_keeps_the_list():
+    site = Site(7)
+    for server in site.servers:
+        site.kill(server)
+    assert site.watch(30) == {frozenset(site.servers)}
+
+
+def test_the_list_lacks_hosts_that_had_died_left_or_said_no_before():
+    site = Site(6)
+    dead, left, drained, failing, *healthy = sorted(site.servers)
+    site.kill(dead)
+    site.stop(left)
+    node = site.nodes[drained]
+    site.apply_output(node, node.node.drain("", site.read_clock(node)))
+    node = site.nodes[failing]
+    site.apply_output(node, node.node.set_health_check_result("shop", "refused", site.read_clock(node)))
+    site.run_for(12)
+    site.cut_off_balancer()
+    assert site.watch(30) == {frozenset(healthy)}
+
+
+def test_a_dead_host_is_not_listed_while_any_peer_remains():
+    site = Site(3)
+    site.start(9)
+    site.run_for(5)
+    for server in site.servers:
+        site.kill(server)
+    site.run_for(10)
+    assert site.listed() == set()
+
+
+def test_the_deaths_count_once_the_node_is_in_touch_again():
+    site = Site(2)
+    site.start(9)
+    site.run_for(5)
+    site.cut_off_balancer()
+    site.run_for(20)
+    for server in site.servers:
+        site.kill(server)
+    site.network.heal(site.now)
+    site.run_for(5)
+    assert site.listed() == site.servers
+    site.run_for(15)
+    assert site.listed() == set()
+
+
+@pytest.mark.parametrize("cut_off_for_s", [0, 30])
+def test_the_list_survives_a_restart_behind_the_firewall(cut_off_for_s):
+    site = Site(3)
+    site.cut_off_balancer()
+    site.run_for(cut_off_for_s)
+    site.kill(BALANCER)
+    site.await_answer(site.restart(BALANCER, keep_snapshot=True))
+    assert site.watch(30) == {frozenset(site.servers)}
