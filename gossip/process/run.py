@@ -38,7 +38,6 @@ from gossip.process.hangup import HangupHandler
 from gossip.process.log_reload import follow_settings
 from gossip.process.log_status import LogLossWatch, SinkStatus, logs_to_stdio
 from gossip.process.parent import crash_at_eof, follow_program, has_program_ended
-from gossip.process.pause_watch import PauseWatch
 from gossip.server.check_config import prepare_start
 from gossip.server.commands import overview
 from gossip.server.daemon import Daemon
@@ -264,7 +263,6 @@ def _open_features(
     wiring.open_dns(daemon, settings, log)
     wiring.open_control_socket(daemon, settings, log, is_required=until_eof)
     wiring.open_systemd_notifier(daemon, log)
-    daemon.register(Feature(close=PauseWatch(log.emit).close))
     return settings
 
 

@@ -56,8 +56,7 @@ MODULES = {
     "gossip.features": "systemd",
     "gossip.features.shell": "local",
     "gossip.process": """
-        address_choice address_watch banner hangup log_reload log_status network_wait parent pause_watch
-        run wiring
+        address_choice address_watch banner hangup log_reload log_status network_wait parent run wiring
     """,
     "gossip.server": """
         api check_config check_state_files daemon feature_set reload reload_steps requirements restart_rules

@@ -30,10 +30,17 @@ from gossip.server.driver.requests import Requests
 from gossip.server.driver.streams import Streams
 from gossip.server.driver.supervisor import Supervisor
 from gossip.server.driver.transport import Transport
+from gossip.server.log.daemon_events import ProcessPaused
 from gossip.server.net.connection import Connection
 
 _REQUEST_GRACE_S = 1.0  # how long requests in flight may continue at shutdown
 _STREAM_POLL_S = 0.01
+_LONG_PAUSE_S = 5.0  # must exceed `GossipSettings.tick_s`, the longest time between two timers of the core
+
+
+def _read_uptime() -> float:
+    """Read Linux's boot time, which unlike the monotonic clock also advances while the host is suspended."""
+    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
 
 
 class Driver:
@@ -68,10 +75,12 @@ class Driver:
         self.queries = Queries(node, self.execute, supervisor, transport, settings, answer_query)
         self._joiner = Joiner(node, self.execute, supervisor, settings)
         self._timers: dict[Timer, Greenlet] = {}
+        self._last_timer_at = 0.0  # an uptime; set by `start`
         self.has_changes = Flag()  # set when the core has changes for the directory
 
     def start(self) -> None:
         """Start gossiping."""
+        self._last_timer_at = _read_uptime()
         self.execute(self.node.handle_start(now()))
         if self._settings.current.node.join:
             gevent.spawn(self._joiner.retry)
@@ -153,9 +162,18 @@ class Driver:
         self._timers[timer].link_exception(lambda _: self._supervisor.stopping.set())
 
     def _on_timer(self, timer: Timer) -> None:
+        self._log_long_pause()
         self.execute(self.node.handle_timer(timer, now()))
         if timer is Timer.ROUND:
             self._on_round()
+
+    def _log_long_pause(self) -> None:
+        """Explain a gap in the log, if no timer has fired for a long time."""
+        uptime = _read_uptime()
+        gap_s = uptime - self._last_timer_at
+        self._last_timer_at = uptime
+        if gap_s >= _LONG_PAUSE_S:
+            self._supervisor.log.emit(ProcessPaused(round(gap_s, 1)))
 
     def _accept(
         self,

@@ -314,7 +314,8 @@ class ParentProgramExited(Event, name="program_gone", module="process", level="w
 class ProcessPaused(Event, name="process_paused", module="process", level="warning"):
     """The process did not run for about `for_s` seconds: it was stopped or starved, or its host suspended.
 
-    Pauses of five seconds or more are logged. Peers may have declared this node dead meanwhile.
+    Pauses of five seconds or more are logged. `for_s` may include up to three idle seconds before the pause.
+    Peers may have declared this node dead meanwhile.
     """
 
     for_s: float
