@@ -9,7 +9,7 @@ from gossip.core.settings import Settings
 from gossip.core.views.models import MemberView
 from gossip.core.views.selection import read_services
 from gossip.core.views.services import list_instances
-from gossip.core.wire.address import is_in_networks
+from gossip.core.wire.address import is_allowed
 
 
 def describe_losses(hosts: Sequence[MemberView], settings: Settings) -> Iterator[str]:
@@ -37,8 +37,7 @@ def describe_losses(hosts: Sequence[MemberView], settings: Settings) -> Iterator
 
 
 def _is_allowed(view: MemberView, settings: Settings) -> bool:
-    networks = settings.gossip.allow
-    return view.is_own or not networks or is_in_networks(view.entry.address.host, networks)
+    return view.is_own or is_allowed(view.entry.address, settings.gossip.allow)
 
 
 def _list_hosts(hosts: Sequence[MemberView]) -> str:

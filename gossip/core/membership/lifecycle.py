@@ -44,7 +44,7 @@ from gossip.core.states import (
     Transition,
     find_transition,
 )
-from gossip.core.wire.address import Address, is_in_networks
+from gossip.core.wire.address import Address, is_allowed, is_in_networks
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.messages import encode_cluster_header
 from gossip.core.wire.record import Record
@@ -550,9 +550,8 @@ class Membership:
     # Admission rules.
 
     def allows(self, node: Address) -> bool:
-        """Return whether `gossip.allow` permits the address. An empty setting permits all."""
-        networks = self._settings.current.gossip.allow
-        return not networks or is_in_networks(node.host, networks)
+        """Return whether `gossip.allow` permits the address."""
+        return is_allowed(node, self._settings.current.gossip.allow)
 
     def allows_client(self, host: str) -> bool:
         """Return whether the IP `host` may read from the gossip port: it is allowed, or is this host's."""

@@ -170,6 +170,11 @@ def is_in_networks(host: str, networks: tuple[str, ...]) -> bool:
     return host in _cached_networks(networks)
 
 
+def is_allowed(node: Address, allow: tuple[str, ...]) -> bool:
+    """Return whether `allow`, the value of `gossip.allow`, permits the address. An empty one permits all."""
+    return not allow or is_in_networks(node.host, allow)
+
+
 _cached_networks = lru_cache(maxsize=64)(Networks)
 
 

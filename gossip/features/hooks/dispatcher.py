@@ -22,7 +22,7 @@ from gossip.core.dissemination.completeness import Awaited
 from gossip.core.host import HostId
 from gossip.core.settings import LiveSettings
 from gossip.core.views.models import MemberView
-from gossip.core.wire.address import Address, is_in_networks
+from gossip.core.wire.address import Address, is_allowed, is_in_networks
 from gossip.features.hooks.invocation import HookEvent
 from gossip.features.hooks.reporter import HookReporter, Report
 from gossip.features.hooks.runner import HookResult, HookRunner, QueuedRun
@@ -112,10 +112,6 @@ class Hooks:
                     self._runners[key] = self._runners.pop(former_key)
                     break
 
-    def _is_allowed(self, address: Address) -> bool:
-        networks = self._settings.current.gossip.allow
-        return not networks or is_in_networks(address.host, networks)
-
     def _create_reporter(self, hooks: Mapping[str, Hook], saved: object) -> HookReporter:
         node = self._node
         create = partial(
@@ -124,7 +120,7 @@ class Hooks:
             node.address,
             node.find_host,
             node.list_hosts(),
-            is_allowed=self._is_allowed,
+            is_allowed=partial(is_allowed, allow=self._settings.current.gossip.allow),
         )
         try:
             return create(convert(saved, SavedReports | None))
