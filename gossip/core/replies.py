@@ -293,8 +293,7 @@ class ReplyHandler:
         if self._is_obsolete(peer, reply.request):
             return Obsolete()
         cluster = parse_cluster_name(reply.raw.data)
-        is_garbage = not cluster and decoded.mostly_rejected  # it is no table of an unnamed cluster either
-        if reply.raw.data and cluster != self._settings.current.node.cluster and not is_garbage:
+        if reply.raw.data and decoded.is_from_other_cluster(cluster, self._settings.current.node.cluster):
             return OtherCluster(cluster)
         is_new_seed = reply.request.purpose is RequestPurpose.JOIN and self._membership.has_new_seeds
         if is_new_seed and is_foreign_seed(self._membership, peer, self._list_other_nodes(reply)):

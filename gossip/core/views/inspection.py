@@ -14,13 +14,7 @@ from typing import NamedTuple
 
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.legacy_table import (
-    BLAMELESS_REASONS,
-    EntryRules,
-    RejectReason,
-    parse_entry,
-    split_reply_lines,
-)
+from gossip.core.wire.legacy_table import DecodedReply, EntryRules, parse_entry, split_reply_lines
 from gossip.core.wire.messages import parse_cluster_name
 from gossip.core.wire.record import RECORD_PREFIX, Record, find_first_record, parse_record
 from gossip.core.wire.reply import RawReply
@@ -33,7 +27,6 @@ MALFORMED = "malformed"  # begins like a record but does not parse
 DIRECTIVE = "our dialect"  # any other line that begins with `#`
 UNFINISHED = "unfinished"  # the last part of a truncated table, which is not held against the peer
 _ACCEPTED = frozenset({OK, KNOWN, SIGNED, DIRECTIVE, UNFINISHED})
-_FAULTS = frozenset(RejectReason) - BLAMELESS_REASONS
 LineIterator = Callable[[Iterable[bytes]], Iterable[bytes]]
 
 
@@ -89,6 +82,8 @@ def inspect_table(
     read through `iterate`, which lets the caller yield to other tasks during a long table.
     """
     lines, unfinished = split_reply_lines(pulled, rules, max_lines)
+    theirs = parse_cluster_name(pulled.data)
+    decoded = DecodedReply(lines=len(lines), has_header=bool(theirs))
     verdicts: list[LineVerdict] = []
     first_hand: Entry | None = None
     subjects = {peer: LineSubject.PEER, own: LineSubject.THIS_NODE}
@@ -106,8 +101,11 @@ def inspect_table(
             finding = SIGNED if is_signed(record) else FORGED
         elif line.startswith(b"#"):
             finding = MALFORMED if line.startswith(RECORD_PREFIX) else DIRECTIVE
+        elif isinstance(entry, Entry):
+            finding = OK
         else:
-            finding = OK if isinstance(entry, Entry) else str(entry)
+            finding = str(entry)
+            decoded.reject(entry, line)
         described = parse_entry(line, lenient_rules) if record is None else record.entry
         subject = (
             subjects.get(described.address, LineSubject.OTHER)
@@ -119,17 +117,14 @@ def inspect_table(
             first_hand = entry if first_hand is None or entry.supersedes(first_hand) else first_hand
     if unfinished:
         verdicts.append(LineVerdict(unfinished, UNFINISHED))
-    faults = sum(verdict.finding in _FAULTS for verdict in verdicts)
     first_record = find_first_record(pulled.data)
     if first_record is not None and first_record.split(b" ")[1] != str(peer).encode("ascii"):
         first_hand = None  # another node sent the table
-    theirs = parse_cluster_name(pulled.data)
-    is_garbage = 2 * faults > len(lines) - bool(theirs)
     rejection = ""
-    if theirs != cluster and (theirs or not is_garbage):
+    if decoded.is_from_other_cluster(theirs, cluster):
         rejection = "cluster_mismatch"
     elif first_hand is None:
         rejection = "no_own_entry"
-    elif is_garbage:
+    elif decoded.mostly_rejected:
         rejection = "rejected_lines"
     return TableInspection(tuple(verdicts), first_hand, rejection)

@@ -70,6 +70,13 @@ class DecodedReply(Struct):
         faults = sum(count for reason, count in self.rejected.items() if reason not in BLAMELESS_REASONS)
         return 2 * faults > self.lines - self.has_header
 
+    def is_from_other_cluster(self, named: str, own: str) -> bool:
+        """Return whether the cluster that the reply has `named`, or "" for none, differs from `own`.
+
+        Garbage without a name, such as a web page, is no table of an unnamed cluster either.
+        """
+        return named != own and (bool(named) or not self.mostly_rejected)
+
     def reject(self, reason: RejectReason, line: bytes) -> None:
         """Count a rejected line. The first becomes the sample."""
         self.rejected[reason] = self.rejected.get(reason, 0) + 1
