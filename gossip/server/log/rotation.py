@@ -83,7 +83,7 @@ def rotate_files(path: Path, fd: int, limits: LogSettings) -> None:
     """
     ledger = path.with_name(f".{path.name}.rotated")
     opened = os.fstat(fd)
-    header = _format_inode(opened)
+    header = f"{opened.st_dev}:{opened.st_ino}"
     recorded = []
     with suppress(FileNotFoundError, PermissionError):
         recorded = ledger.read_text("ascii", "replace").split()
@@ -107,17 +107,24 @@ def rotate_files(path: Path, fd: int, limits: LogSettings) -> None:
     newest = Path(f"{path}.1")
     if recorded and newest.exists() and newest not in retained:
         # An operator may have emptied the last archive, or a release without a ledger may have made another.
-        is_emptied = newest.stat().st_size == 0 and _format_inode(newest.stat()) == recorded[0]
+        # If logrotate has archived an empty log instead, the last archive still exists under another number.
+        is_emptied = _is_blank(newest) and not _find_archives(path, recorded[1:2])
         if not is_emptied and newest not in _adopt_archives(path, limits):
             series += ".gossipd"
-    free = next(number for number in count(1) if not os.path.lexists(f"{series}.{number}"))
+    free = next(number for number in count(1) if _is_free(Path(f"{series}.{number}")))
     for number in range(free, 1, -1):
         os.replace(f"{series}.{number - 1}", f"{series}.{number}")
     os.replace(path, f"{series}.1")
 
 
-def _format_inode(status: os.stat_result) -> str:
-    return f"{status.st_dev}:{status.st_ino}"
+def _is_free(archive: Path) -> bool:
+    """Return whether a rename may take this name. Emptied archives match no ledger, and would pile up."""
+    return not os.path.lexists(archive) or _is_blank(archive)
+
+
+def _is_blank(archive: Path) -> bool:
+    """Return whether a file is empty, or has only the newline that `echo > FILE` leaves."""
+    return archive.is_file() and archive.stat().st_size <= 1 and not _read_first_line(archive).strip()
 
 
 def _adopt_archives(path: Path, limits: LogSettings) -> list[Path]:

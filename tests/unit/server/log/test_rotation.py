@@ -124,11 +124,21 @@ def test_rotation_deletes_only_its_own_archives_and_keeps_the_order(path: Path) 
     assert read_archives(path) == [b"4", b"3", b"month-1", b"month-2", b"month-3"]
 
 
-def test_an_emptied_archive_does_not_start_a_second_series(path: Path) -> None:
+@pytest.mark.parametrize("rest", [b"", b"\n"], ids=["truncate", "echo"])
+@pytest.mark.parametrize("pattern", ["log.1", "log.*"])
+@pytest.mark.parametrize("keeps_inode", [True, False])
+def test_emptied_archives_neither_start_a_second_series_nor_pile_up(
+    path: Path, rest: bytes, pattern: str, keeps_inode: bool
+) -> None:
     fill_and_rotate(path, 0)
-    path.with_name("log.1").write_bytes(b"")
     fill_and_rotate(path, 1)
-    assert sorted(each.name for each in path.parent.glob("log.*")) == ["log.1", "log.2"]
+    for archive in list(path.parent.glob(pattern)):
+        if not keeps_inode:
+            archive.rename(path.with_name(f"moved-{archive.name}"))
+        archive.write_bytes(rest)
+    fill_and_rotate(path, 2)
+    fill_and_rotate(path, 3)
+    assert read_first_words(path) == {"log.1": b"3", "log.2": b"2"}
 
 
 def test_an_empty_archive_of_logrotate_keeps_its_number(path: Path) -> None:
