@@ -237,12 +237,15 @@ def load_config(
     *,
     earlier: LoadedConfig | None = None,
     choose_addresses: AddressChooser | None = None,
+    planned_file: Mapping[str, tuple[str, object]] = _NO_OPTIONS,
+    environment: Mapping[str, str] = os.environ,
 ) -> LoadedConfig:
     """Load and validate all settings; later sources override earlier ones. Raises ConfigError.
 
     `paths` are files and directories; without any, no file is read. `sets` holds `section.name=value`
     strings. `options` maps keys to `(origin, value)`. If no source sets `tls.secret`, the environment may.
-    For a reload, `earlier` is the previous result.
+    For a reload, `earlier` is the previous result. `planned_file` has the values of a file that is not yet
+    written, in the form of `options`. Its variables are taken from `environment`.
 
     With a secret, `tls.mode = "off"` becomes "require". With certificates, "require" is the default.
     `choose_addresses` replaces `ListenRule.find_addresses`, and makes `:5001` the default of `node.listen`
@@ -250,6 +253,7 @@ def load_config(
     """
     merged = _MergedValues()
     blank_files = _add_files(merged, as_path_list(paths), earlier)
+    _add_file_values(merged, planned_file, environment)
     for text in sets:
         with merged.collect_errors(text.partition("=")[0].strip()):
             merged.add_argument(_parse_assignment(text, "--set"))
@@ -712,7 +716,7 @@ def _add_files(merged: _MergedValues, paths: Sequence[str], earlier: LoadedConfi
             continue
         if not options:
             blank_files.add(_absolute_path(file))
-        _add_file_values(merged, options)
+        _add_file_values(merged, options, os.environ)
     return blank_files
 
 
@@ -729,14 +733,16 @@ def _read_file(file: str, earlier: LoadedConfig | None) -> Mapping[str, object]:
     return read_toml(file, VerbatimFloat, may_be_empty=may_be_empty)
 
 
-def _add_file_values(merged: _MergedValues, options: Mapping[str, tuple[str, object]]) -> None:
+def _add_file_values(
+    merged: _MergedValues, options: Mapping[str, tuple[str, object]], environment: Mapping[str, str]
+) -> None:
     """Add the values of one file, with their variables expanded."""
     room = SETTINGS_MAX
     for key, (origin, value) in options.items():
         with merged.collect_errors(key):
             given = _read_option(key, origin, value)
             _check_length(given)
-            expansion = Expansion(key, value, room)
+            expansion = Expansion(key, value, room, environment)
             room = expansion.room
             where = f"{origin}: {abbreviate(key)}"
             if expansion.error:

@@ -113,7 +113,7 @@ def prepare_settings(
     after = _parse_flat(text)
     environment = systemd_unit.read_service_environment() if target.is_live_system else None
     warnings = _check_variables(after, environment)
-    settings, unknown_keys = _load_known_values(after, environment, target)
+    settings, unknown_keys = _load_known_values(after, environment or os.environ, target)
     conflict = binding.explain_conflict(settings.node.name, settings.tags)
     if conflict and settings.tls.secret and not settings.tls.cert:
         raise ConfigError(
@@ -154,18 +154,22 @@ def prepare_settings(
 
 
 def _load_known_values(
-    values: Mapping[str, object], environment: Mapping[str, str] | None, target: InstallTarget
+    values: Mapping[str, object], environment: Mapping[str, str], target: InstallTarget
 ) -> tuple[Settings, set[str]]:
     """Return the settings, and the keys that get a value only when the service starts. Raises ConfigError."""
     # The service may have variables that this process lacks, so such values cannot be checked here.
-    expansions = {
-        key: Expansion(key, value, environment=environment or os.environ) for key, value in values.items()
+    known = {
+        key: (layout.SETTINGS_FILE, value)
+        for key, value in values.items()
+        if not Expansion(key, value, environment=environment).problems
     }
-    known = {key: (layout.SETTINGS_FILE, each.value) for key, each in expansions.items() if not each.problems}
-    if not values.get("node.data_dir"):  # the unit sets it
-        known["node.data_dir"] = (layout.SETTINGS_FILE, layout.DATA_DIR)
     chooser = ListenRule.find_addresses if target.is_live_system else None
-    loaded = load_config(options=known, choose_addresses=chooser)
+    loaded = load_config(
+        planned_file=known,
+        environment=environment,
+        options={"node.data_dir": ("the systemd unit", layout.DATA_DIR)},
+        choose_addresses=chooser,
+    )
     unknown_keys = values.keys() - known.keys()
     unknown_keys.update(loaded.awaited_keys if target.is_live_system else loaded.listen_rules)
     if not (target.is_live_system or values.get("node.listen")):

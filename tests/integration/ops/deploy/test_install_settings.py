@@ -159,9 +159,27 @@ def test_a_variable_is_refused_if_no_environment_can_cure_it(tmp_path, capfd, va
     assert "gossipd.toml: tags.role: " in "".join(capfd.readouterr())
 
 
-def test_a_collector_needs_no_data_directory_in_the_file_because_the_unit_sets_one(tmp_path):
-    write_settings(tmp_path, 'log.sinks = ["tcp://127.0.0.1:5170"]')
+@pytest.mark.parametrize("line", ["", 'node.data_dir = "${STATE_DIRECTORY}"'])
+def test_a_collector_needs_no_data_directory_in_the_file_because_the_unit_sets_one(tmp_path, line):
+    write_settings(tmp_path, f'log.sinks = ["tcp://127.0.0.1:5170"]\n{line}')
     assert plan_installation(tmp_path, "--set", "tls.mode=off") == 0
+
+
+@pytest.mark.parametrize(
+    "line", ['log.fields = "${FIELDS}"', 'log.fields = "env=prod,dc=a"', 'node.join = "${NO_SEEDS:-}"']
+)
+def test_a_string_may_stand_for_a_list_or_a_table_as_it_does_for_the_node(tmp_path, monkeypatch, line):
+    monkeypatch.setenv("FIELDS", "env=prod,dc=a")
+    write_settings(tmp_path, line)
+    assert plan_installation(tmp_path, "--set", "tls.mode=off") == 0
+
+
+def test_an_error_names_a_secret_variable_instead_of_its_value(tmp_path, monkeypatch, capfd):
+    monkeypatch.setenv("API_TOKEN", "Zq7-install-token")
+    write_settings(tmp_path, 'gossip.interval_s = "${API_TOKEN}"')
+    assert plan_installation(tmp_path, "--set", "tls.mode=off") == 2
+    error = capfd.readouterr().err
+    assert "${API_TOKEN}" in error and "Zq7" not in error
 
 
 def test_the_variables_of_the_running_service_decide(monkeypatch):
