@@ -50,11 +50,20 @@ def active_state() -> str:
 
 
 def read_service_environment() -> dict[str, str] | None:
-    """Return the variables of the running service, or None if it is not running or they cannot be read."""
+    """Return the variables of the running service, or None if they are unknown or may be outdated."""
     if has_systemd():
-        with suppress(DeployError, ValueError):
-            return read_environment(int(_unit_property("MainPID")))
+        with suppress(DeployError, ValueError, OSError):
+            if not _has_edited_variables():
+                return read_environment(int(_unit_property("MainPID")))
     return None
+
+
+def _has_edited_variables() -> bool:
+    """Return whether a drop-in or an `EnvironmentFile` has changed since the service started."""
+    running_s = time.monotonic() - int(_unit_property("ExecMainStartTimestampMonotonic")) / 1e6
+    names = re.findall(r"(?m)^(.*) \(ignore_errors=", _unit_property("EnvironmentFiles"))
+    files = map(Path, [*names, *_unit_property("DropInPaths").split()])
+    return any(file.exists() and file.stat().st_ctime > time.time() - running_s for file in files)
 
 
 def _unit_property(name: str) -> str:
