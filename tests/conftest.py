@@ -65,6 +65,13 @@ def no_greenlet_crashes() -> Iterator[None]:
 
 
 @pytest.fixture(autouse=True)
+def forget_drains() -> Iterator[None]:
+    """Remove the test's drain files, because a later test may give a node the same name and port."""
+    yield
+    shutil.rmtree(isolation.STATE_HOME, ignore_errors=True)
+
+
+@pytest.fixture(autouse=True)
 def lines_keep_to_the_schema() -> Iterator[None]:
     """Fail if the test logged a line that does not match the event schema."""
     yield

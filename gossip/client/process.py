@@ -33,7 +33,7 @@ from gossip.client.members import NodeFailed, NodeGone
 from gossip.client.signals import run_before_fatal_signal
 from gossip.client.subprocesses import gossipd_command, last_line, wait_or_kill
 from gossip.common.control.client import ControlClient
-from gossip.common.util.lifeline import EMBEDDED_OPTION, PROGRAM_FAILED, PROGRAM_FINISHED
+from gossip.common.util.lifeline import ANY_PORT_OPTION, EMBEDDED_OPTION, PROGRAM_FAILED, PROGRAM_FINISHED
 from gossip.common.util.python_settings import format_settings_option
 from gossip.core.bounded_dict import put_bounded
 from gossip.core.text import format_count, printable
@@ -72,6 +72,10 @@ class NodeProcess:
         self._node = dict(settings["node"])
         if isinstance(join := self._node.get("join"), list | tuple):
             self._node["join"] = [address for text in join for address in expand_port_range(str(text))]
+        self._options = ["--until-eof", EMBEDDED_OPTION]
+        listen = str(self._node.get("listen", ""))
+        if not listen or len(expand_port_range(listen)) > 1:
+            self._options.append(ANY_PORT_OPTION)
         self._settings = {**settings, "log": log, "node": self._node}
         self._socket = settings.get("control", {}).get("socket", "auto")
         if not self._socket:
@@ -142,9 +146,7 @@ class NodeProcess:
                 settings.flush()
                 # A new session keeps Ctrl-C at the terminal from reaching the node.
                 self._popen = subprocess.Popen(
-                    gossipd_command(
-                        "--until-eof", EMBEDDED_OPTION, format_settings_option(settings.fileno())
-                    ),
+                    gossipd_command(*self._options, format_settings_option(settings.fileno())),
                     pass_fds=[settings.fileno()],
                     stdin=self._lifeline_read_end,
                     stdout=node_stdout.fileno(),
@@ -294,6 +296,8 @@ def _describe_event(event: dict[str, Any]) -> str:
     match event:
         case {"event": "member_ill"}:
             return printable(f"{member} {_describe_health(event)}")
+        case {"event": "drain_resumed"}:
+            return printable(f"this node {_describe_health(event)}; `gossipd undrain` returns it to service")
         case {"event": "member_unsteady", "changes": changes}:
             return printable(f"{member} is flapping: its status changed {changes} times in 5 minutes")
     details = ", ".join(f"{key} {value}" for key, value in event.items() if key not in _COMMON_FIELDS)

@@ -16,6 +16,7 @@ from gossip.core.settings import Settings
 from gossip.core.snapshot import Snapshot
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import UNBOUND, Binding
+from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.signing import SignatureScheme
 
 
@@ -31,8 +32,9 @@ class AdversarialNode(Node):
         now: Instant,
         saved: Snapshot | None = None,
         binding: Binding = UNBOUND,
+        drain: FailingCheck | None = None,
     ) -> None:
-        super().__init__(settings, address, rng, signatures, now, saved, binding)
+        super().__init__(settings, address, rng, signatures, now, saved, binding, drain)
         adversary = Adversary(self._settings, self.membership, self._local, signatures, rng)
         self.adversary = adversary
         self._broadcaster.line_filter = adversary.may_send

@@ -106,6 +106,8 @@ _MIN_WAKE_DELAY_S = 0.02
 class Node:
     """One gossip node, optionally restored from the snapshot `saved`. `binding` is that of its certificate.
 
+    With `drain`, the node is drained from its first record on, whatever the snapshot says.
+
     State changes only inside method calls, which must not overlap. `views` offers read-only views, `table`
     holds the members, `membership` adds candidates and tombstones, `messages` signs user queries, and
     `anti_entropy` builds pulls.
@@ -120,6 +122,7 @@ class Node:
         now: Instant,
         saved: Snapshot | None = None,
         binding: Binding = UNBOUND,
+        drain: FailingCheck | None = None,
     ) -> None:
         self._settings = live = LiveSettings(settings)
         self._rng = rng
@@ -129,7 +132,8 @@ class Node:
         self._has_had_reply = False
         self._saved_revision: int | None = -1  # None while a SaveSnapshot effect is outstanding
 
-        self._local = LocalNode(live, address, signatures, now, saved.identity if saved else None, binding)
+        identity = saved.identity if saved else None
+        self._local = LocalNode(live, address, signatures, now, identity, binding, drain)
         self._streams = StreamOverlay(live, rng)
         self.membership = Membership(live, self._local.record, rng, self._streams.peers)
         self.table = self.membership.table
@@ -713,6 +717,10 @@ class Node:
     def health_failure(self) -> HealthFailure | None:
         """This host's health problems, including those that do not fit in its record, or None."""
         return self._local.health_failure
+
+    def read_drain(self) -> FailingCheck | None:
+        """Return when and why this host was drained, or None."""
+        return self._local.read_drain()
 
     def drain(self, why: str | None, now: Instant) -> Output:
         """Drain this host for the given reason, or undrain it for None, and announce the change."""

@@ -42,6 +42,7 @@ from gossip.process.pause_watch import PauseWatch
 from gossip.server.check_config import prepare_start
 from gossip.server.commands import overview
 from gossip.server.daemon import Daemon
+from gossip.server.drain_file import DrainFile
 from gossip.server.feature_set import Feature
 from gossip.server.log.daemon_events import ConfigWarning, OpenToAll
 from gossip.server.log.logger import EventLog, NodeLog, create_event_log
@@ -73,6 +74,7 @@ def run_node(
     shell: bool,
     until_eof: bool = False,
     is_embedded: bool = False,
+    has_fixed_port: bool = True,
     warnings: Sequence[str] = (),
 ) -> int:
     """Run one node until it stops, and return the exit status. See `run_daemons` for the options.
@@ -98,7 +100,8 @@ def run_node(
     def build(log: EventLog) -> Sequence[Daemon]:
         nonlocal claim
         node_log = log.bind(settings.node.advertise or settings.node.listen)
-        daemon = Daemon(settings, node_log, reread=reread, claim=claim)
+        drain_file = DrainFile(settings, has_fixed_port=has_fixed_port)
+        daemon = Daemon(settings, node_log, reread=reread, claim=claim, drain_file=drain_file)
         address_watch.start(daemon, claim.snapshot)
         claim = claim._replace(snapshot=None)  # or it would stay in memory for as long as the node runs
         return [daemon]

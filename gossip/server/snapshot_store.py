@@ -21,7 +21,7 @@ from gevent.event import Event as Flag
 from gevent.threadpool import ThreadPool
 
 from gossip.common.config.data_dir import FileLock, quarantine_file, translate_directory_errors
-from gossip.common.util.atomic_file import replace_atomically
+from gossip.common.util.atomic_file import replace_atomically, sync_directory
 from gossip.common.util.disk import DiskHungError
 from gossip.common.util.exhaustion import run_in_thread
 from gossip.core.snapshot import Snapshot
@@ -126,11 +126,7 @@ class SnapshotStore:
                 file.write(part)
                 on_progress()
         on_progress()
-        directory_fd = os.open(self.directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
-            os.fsync(directory_fd)
-        finally:
-            os.close(directory_fd)
+        sync_directory(self.directory)
 
     def close(self) -> None:
         """Release the lock; a second call does nothing."""

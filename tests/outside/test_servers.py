@@ -91,6 +91,7 @@ class Server:
         (folder / "program.py").write_text(PROGRAM)
         name, *options = command.format(port=self._port).split()
         env = {"PYTHONPATH": f"{ROOT}:{folder}", "JOIN": join, "XDG_RUNTIME_DIR": RUNTIME.name}
+        env["XDG_STATE_HOME"] = os.environ["XDG_STATE_HOME"]
         with self.log.open("wb") as out:
             self.popen = subprocess.Popen(
                 [programs / name, *options],

@@ -25,3 +25,12 @@ def replace_atomically(path: Path, temporary: Path, mode: int) -> Iterator[Binar
         os.replace(temporary, path)
     finally:
         temporary.unlink(missing_ok=True)
+
+
+def sync_directory(directory: Path) -> None:
+    """Make the renames and removals in a directory survive a power failure. Raises OSError. This blocks."""
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        os.fsync(fd)
+    finally:
+        os.close(fd)

@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from math import ceil
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from gossip.core.bounded_dict import put_bounded
 from gossip.core.cause_limit import CauseLimit
@@ -57,6 +58,10 @@ class Identity(Struct, frozen=True):
     overrides: Mapping[str, ManualOverride] = field(default_factory=dict, name="by_hand")  # by setting
     failing: tuple[FailingCheck, ...] = ()  # these checks count as failing until they run again
 
+    def without_drain(self) -> Identity:
+        overrides = {key: each for key, each in self.overrides.items() if key != _DRAINED}
+        return replace(self, overrides=overrides)
+
 
 class LocalNode:
     """Hold this node's latest `record`, and sign new ones. Storing and broadcasting them is up to callers."""
@@ -69,6 +74,7 @@ class LocalNode:
         now: Instant,
         saved: Identity | None = None,
         binding: Binding = UNBOUND,
+        drain: FailingCheck | None = None,
     ) -> None:
         self.binding = binding  # of this node's certificate; it overrides the settings and the operator
         self._settings = settings
@@ -77,6 +83,8 @@ class LocalNode:
         self._incarnation_ms = saved.latest_ms if saved else 0
         self.secret = saved.secret if saved else signatures.new_secret()
         self._overrides = dict(saved.overrides) if saved else {}
+        if drain is not None:
+            self._set_override(_DRAINED, f"{drain.since} {drain.why}")
         self._drop_stale_overrides()
         failing = saved.failing if saved else ()
         self._failing = {each.name: each for each in failing if each.name in settings.current.checks}

@@ -196,7 +196,7 @@ def _drain(node: NodeApi, args: list[str]) -> CommandResult:
         node.drain(None)
         raise CommandError("the tags leave no room to announce the drain; remove one with `tags KEY=`")
     text = f"{local_display_name(node)} is drained; undrain returns it to service"
-    result = _change_result(False, text, {}, unsaved=node.save())
+    result = _change_result(False, text, {}, unsaved=node.save_drain())
     drained_s = node.status().compute_drained_s(time())
     warnings = (
         f"warning: {each}" for each in list_drain_warnings(node.members(), node.blacklist(), drained_s)
@@ -211,7 +211,7 @@ def _undrain(node: NodeApi, args: list[str]) -> CommandResult:
     own = next(view for view in node.members() if view.is_own)
     still = f", but {escape_text(own.unhealthy_reason)}" if own.unhealthy_reason else ""
     return _change_result(
-        False, f"{local_display_name(node)} is no longer drained{still}", {}, unsaved=node.save()
+        False, f"{local_display_name(node)} is no longer drained{still}", {}, unsaved=node.save_drain()
     )
 
 

@@ -106,6 +106,13 @@ class ClusterChanged(Event, name="cluster_changed", module="store", level="warni
     forgotten: int
 
 
+class DrainResumed(Event, name="drain_resumed", module="store", level="warning"):
+    """This host was drained before the node's restart, and stays out of service until `undrain`."""
+
+    drained: str
+    since: int
+
+
 class SnapshotFailed(
     Event, name="snapshot_failed", module="store", level="error", repeats=("path", "reason")
 ):

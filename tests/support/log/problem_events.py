@@ -67,6 +67,7 @@ MOMENTARY_EVENTS: Final[Mapping[str, str]] = {
     "offset_damaged": "the node sends the spool again",
     "own_entry_refuted": "the node has corrected the entry",
     "cluster_changed": "the node continues in its new cluster",
+    "drain_resumed": "the drain itself is the problem `drained`",
     "own_key_made": "the node continues with its new key",
     "process_paused": "the process runs again",
     "program_gone": "the node exits",

@@ -1,0 +1,147 @@
+"""Keep a drain across restarts, whether or not the node has `node.data_dir`.
+
+A drained node has a small JSON file in its user's state directory. The file's name is a digest of what
+identifies the node, so no other node finds it: the machine ID, the cluster, the node's name and its port. A
+name outlasts a change of IP. For a node without a name, the hostname and `node.listen` stand in.
+
+A snapshot holds the drain too, and the operator may add or remove the data directory at any restart. So the
+file names the directory that has the other copy. If the node is undrained while it runs without that
+directory, the file stays, without a reason, until it has cancelled the drain in that snapshot.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from hashlib import sha256
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from gossip.common.config.data_dir import make_private_directory
+from gossip.common.config.loader import advertised_address
+from gossip.common.util.atomic_file import replace_atomically, sync_directory
+from gossip.common.util.disk import call_disk
+from gossip.core.settings import Settings
+from gossip.core.snapshot import Snapshot
+from gossip.core.text import describe_error
+from gossip.core.wire.health_tags import FailingCheck
+from gossip.server.restore import read_origin
+
+
+class _StoredDrain(msgspec.Struct, frozen=True):
+    """The contents of the file. The field names are a stored format.
+
+    Attributes:
+        since: When the drain began, in Unix seconds.
+        reason: The operator's reason, or None if the drain has ended.
+        data_dir: The `Origin.directory` whose snapshot may hold the drain, or "".
+        is_copy: Whether that snapshot was up to date. It then outranks the file, because a release that knows
+            no such file may have run `undrain` since.
+    """
+
+    since: int = 0
+    reason: str | None = ""
+    data_dir: str = ""
+    is_copy: bool = False
+
+
+class DrainFile:
+    """The drain file of the node with `settings`. Call `restore` first.
+
+    A node without `has_fixed_port` has no file. Its successor cannot be told from another worker of the same
+    program, and an unrelated program may get its port.
+    """
+
+    def __init__(self, settings: Settings, *, has_fixed_port: bool = True) -> None:
+        self._settings = settings
+        self._has_fixed_port = has_fixed_port
+        self._origin = read_origin(settings.node)
+        self._data_dir = (self._origin.directory or "") if settings.node.data_dir else ""
+        self._path: Path | None = None  # where `_stored` is
+        self._stored: _StoredDrain | None = None
+
+    @property
+    def exists(self) -> bool:
+        return self._stored is not None
+
+    def restore(self, name: str, snapshot: Snapshot | None) -> tuple[Snapshot | None, FailingCheck | None]:
+        """Read the file of the node called `name`. Return the snapshot to start from, and a drain to add."""
+        if not self._has_fixed_port:
+            return snapshot, None
+        self._path = self._locate(name)
+        stored = self._stored = _read(self._path)
+        if stored is None:
+            return snapshot, None
+        if snapshot is not None and stored.data_dir == self._data_dir:
+            if stored.is_copy:
+                return snapshot, None
+            snapshot = replace(snapshot, identity=snapshot.identity.without_drain())
+        return snapshot, None if stored.reason is None else FailingCheck("", stored.since, stored.reason)
+
+    def store(self, name: str, drain: FailingCheck | None, *, is_in_snapshot: bool) -> str:
+        """Make the file agree with the node's drain. Return why it does not, or "". Calls must not overlap.
+
+        `is_in_snapshot` says that the node has just saved the same state in its data directory.
+        """
+        if not self._has_fixed_port:
+            return "" if drain is None else "the program has no fixed port; set `listen` or node.data_dir"
+        former_dir = "" if self._stored is None else self._stored.data_dir
+        wanted = None
+        if drain is not None:
+            wanted = _StoredDrain(drain.since, drain.why, self._data_dir or former_dir, is_in_snapshot)
+        elif former_dir not in ("", self._data_dir):
+            wanted = _StoredDrain(reason=None, data_dir=former_dir)
+        path = self._locate(name)
+        if (path, wanted) == (self._path, self._stored):
+            return ""
+        try:
+            call_disk(path, lambda: self._replace(path, wanted))
+        except OSError as error:
+            remedy = "" if drain is None else "; set node.data_dir or XDG_STATE_HOME to a writable directory"
+            return f"{path.parent}: {describe_error(error)}{remedy}"
+        return ""
+
+    def _replace(self, path: Path, wanted: _StoredDrain | None) -> None:
+        """Write `wanted` to `path`, and remove a file that is outdated by that. Blocks; raises OSError."""
+        if wanted is not None:
+            _write(path, wanted)
+        if self._path is not None and self.exists and (wanted is None or path != self._path):
+            self._path.unlink(missing_ok=True)
+            if self._path.parent.exists():
+                sync_directory(self._path.parent)
+        self._path = path
+        self._stored = wanted
+
+    def _locate(self, name: str) -> Path:
+        """Return the file's path, which is relative if the user has no home directory."""
+        node = self._settings.node
+        port = advertised_address(self._settings).port
+        own = [name, port] if name else [self._origin.hostname, node.listen]
+        digest = sha256(msgspec.json.encode([self._origin.machine_id, node.cluster, *own])).hexdigest()
+        state_home = os.environ.get("XDG_STATE_HOME", "")
+        if not os.path.isabs(state_home):
+            state_home = os.path.expanduser("~/.local/state")
+        return Path(state_home, "gossipd", f"{port}-{digest[:16]}.drain")
+
+
+def _read(path: Path) -> _StoredDrain | None:
+    """Return the contents of a drain file, or None if there is none. A damaged file still means a drain."""
+    if not os.path.isfile(path):
+        return None
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=_StoredDrain)
+    except (OSError, ValueError):
+        return _StoredDrain(since=int(os.path.getmtime(path)))
+
+
+def _write(path: Path, stored: _StoredDrain) -> None:
+    if not path.is_absolute():
+        raise OSError(errno.ENOENT, "this user has no home directory")
+    make_private_directory(path.parent)
+    temporary = path.with_suffix(".tmp")
+    temporary.unlink(missing_ok=True)
+    with replace_atomically(path, temporary, 0o600) as file:
+        file.write(msgspec.json.encode(stored) + b"\n")
+    sync_directory(path.parent)
