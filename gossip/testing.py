@@ -257,7 +257,7 @@ class _SimulatedSession:
         self.is_closed = False
         self._world = world
         self._api = _SimulatedNodeApi(world, self)
-        self._replica = Replica(self.address)
+        self._replica = Replica(self.address, MemberSnapshot(clock=lambda: self._api.now.mono))
         self._query_handlers = QueryHandlers()
         self._error: GossipError | None = None  # set when the node is killed
 
@@ -272,12 +272,16 @@ class _SimulatedSession:
                 "member": to_builtins(row),
                 "lost": 0,
             }
+            was_alone = self._replica.is_alone
             self._replica.apply_event(message)
+            if self._replica.is_alone != was_alone:
+                self.sync_members()
 
     def sync_members(self) -> None:
         """Load the node's full member list into the replica."""
         picture = overview.build_overview(cast(NodeApi, self._api))
-        self._replica.apply_full_sync(to_builtins(picture.rows))
+        has_joined = picture.members > 1 or not self.actor.settings.node.join
+        self._replica.apply_full_sync(to_builtins(picture.rows), has_joined=has_joined)
 
     def mark_killed(self) -> None:
         """Make the Cluster and its event streams raise NodeGone from now on."""

@@ -13,6 +13,7 @@ from gossip.client.arguments import merge_settings, normalize_tags
 from gossip.client.connection import connect_to_node
 from gossip.client.event_queue import Events
 from gossip.client.members import (
+    NOBODY_ADDRESS,
     Answer,
     GossipError,
     Instance,
@@ -26,6 +27,7 @@ from gossip.client.members import (
 from gossip.client.moves import Moves
 from gossip.client.process import NodeProcess
 from gossip.client.queries import QueryHandler, QueryHandlers
+from gossip.client.rendezvous import MemberSelection
 from gossip.client.session import NodeSession, Session
 from gossip.client.snapshot import MemberSnapshot
 from gossip.client.timeouts import Deadline
@@ -72,26 +74,26 @@ class Members:
         >>> len(cluster.members(role="cache")), len(cluster.members(role="db"))
         (1, 0)
         """
-        return [*self.session.snapshot.select(tags).members]
+        return [*self.session.snapshot.select(tags).tagged]
 
     def discover(self, port_tag: str = "", **tags: str) -> list[Member]:
         """Return the members that should get traffic, by the same rule as DNS, `/sd` and templates.
 
-        Unlike `members`, this omits unhealthy and drained members while better ones exist. With `port_tag`,
-        only members with a port number in that tag count. A member that has left is never returned.
+        Unlike `members`, this omits failing, drained and starting members. If no healthy member matches, it
+        falls back to hosts whose state is uncertain, such as one that has just left. With `port_tag`, only
+        members with a port number in that tag count.
 
         >>> cluster.discover(role="cache") == [cluster.me]
         True
         """
         query = build_query(normalize_tags(tags), port_tag)
-        return select(self.session.snapshot.members.values(), query, self.me.policy)
+        return select(self.session.snapshot.list_discoverable(), query, self.me.policy)
 
     def instances(self, service: str) -> list[Instance]:
         """Return the instances of a named service that should get traffic, by the same rule as `discover`.
 
         The node defines its services under `[services]`. Raise NoService if it has none of this name, or is
-        too old to have services. If the service has a `fallback_check`, an instance's member may be `dead` or
-        `left`.
+        too old to have services. An instance's member may be `dead` or `left`.
 
         >>> settings = {"services": {"shop": {"port_tag": "http"}}}
         >>> with Cluster(tags={"http": "8080"}, settings=settings) as shop:
@@ -105,14 +107,18 @@ class Members:
         from gossip.core.views.services import list_instances, select_instances
 
         snapshot = self.session.snapshot
-        hosts = {**snapshot.members, **{address: each.member for address, each in snapshot.checked.items()}}
-        fallbacks = {address: each.fallback for address, each in snapshot.checked.items()}
-        found = list_instances(definition, hosts.values(), lambda member: fallbacks.get(member.address))
+        fallbacks = {address: each.fallback for address, each in snapshot.retained.items()}
+        hosts = snapshot.list_discoverable()
+        found = list_instances(definition, hosts, lambda member: fallbacks.get(member.address))
         chosen = select_instances(definition, found, policy)
         return [Instance(each.member, each.port_tag, each.port) for each in chosen]
 
     def owner(self, key: object, /, **tags: str) -> Member:
-        """Return the owner of `key` among the live members with these tags; raise NoMember if there are none.
+        """Return the owner of `key` among the members in service that have these tags.
+
+        A member is in service unless it is failing, drained or starting; this node must also have joined. If
+        no member with the tags is in service, return a placeholder that is false and equals no member. Its
+        host is `nobody.invalid`, so connections to it fail. Raise NoMember if no live member has the tags.
 
         Owners are chosen by rendezvous hashing, so all nodes with the same view agree. This is not a lock:
         while views differ, for example during a partition, two nodes can name different owners.
@@ -123,12 +129,15 @@ class Members:
         >>> cluster.owner("user:42", role="cache") == cluster.me
         True
         """
-        return _require_member(self.session.snapshot.select(tags).owner(key), tags)
+        selection = self.session.snapshot.select(tags)
+        owner = selection.owner(key)
+        return _build_placeholder(selection, tags) if owner is None else owner
 
     def owners(self, key: object, /, **tags: str) -> list[Member]:
-        """Return all live members with these tags in their order of preference for `key`, the owner first.
+        """Return the members in service with these tags, in their order of preference for `key`.
 
-        If the owner does not respond, try the next member, which inherits the key if the owner is dead.
+        The first is the `owner`. If it does not respond, try the next member, which inherits the key if the
+        owner is dead. The list is empty if no such member is in service.
 
         >>> cluster.owners("user:42", role="cache")[:2] == [cluster.me]
         True
@@ -136,16 +145,17 @@ class Members:
         return self.session.snapshot.select(tags).owners(key)
 
     def oldest(self, **tags: str) -> Member:
-        """Return the longest-running live member with these tags; raise NoMember if there are none.
+        """Return the longest-running member in service with these tags. Without one, act as `owner` does.
 
-        Use it as a simple leader election: the result normally changes only when that member dies or leaves,
-        not when another joins. It is not a lock. Members report their start time by their own clocks, and
-        members of versions that report none come last.
+        Use it as a simple leader election: the result normally changes only when that member goes out of
+        service or an older one returns to it, not when another joins. It is not a lock. Members report their
+        start time by their own clocks, and members of versions that report none come last.
 
         >>> cluster.oldest(role="cache") == cluster.me
         True
         """
-        return _require_member(self.session.snapshot.select(tags).oldest(), tags)
+        selection = self.session.snapshot.select(tags)
+        return selection.oldest() or _build_placeholder(selection, tags)
 
 
 class Cluster(Members):
@@ -186,7 +196,8 @@ class Cluster(Members):
         secret: the path of a file with the cluster secret, or with a pass for this host.
         settings: other settings by section, as in docs/SETTINGS.md: `{"gossip": {"interval_s": 1.0}}`.
             The arguments above override them.
-        join_s: how long to wait for the join. A timeout is not an error: the node keeps trying.
+        join_s: how long to wait for the join, and for the first result of each health check. A timeout is
+            not an error: the node keeps trying.
         wait: if False, return at once. Until the node is up, `members()` lists only this node, as `suspect`.
 
         Raise NodeFailed if the node cannot start. With `wait=False`, a later call raises it instead.
@@ -203,7 +214,7 @@ class Cluster(Members):
             return
         own_tags = Tags({tag: value for tag, value in merged["tags"].items() if value})
         me = Member(process.address, name=name, state=state, tags=own_tags, health="suspect")
-        session.start(process.start, MemberSnapshot({me.address: me}))
+        session.start(process.start, MemberSnapshot({me.address: me}, own_address=me.address))
 
     @classmethod
     def attach(cls, where: str | None = None) -> Self:
@@ -450,11 +461,16 @@ def _start_session(session: NodeSession, link: ControlClient, join_s: float) -> 
         raise
 
 
-def _require_member(member: Member | None, tags: Mapping[str, object]) -> Member:
-    """Return `member`, or raise a NoMember that names `tags` if it is None."""
-    if member is None:
+def _build_placeholder(selection: MemberSelection, tags: Mapping[str, object]) -> Member:
+    """Return the Member that stands for nobody, or raise NoMember if no live member has `tags`.
+
+    A drain or a slow join is an ordinary state, so it must not end a loop such as `if owner(key) == me`. The
+    placeholder has a real member's tags for a like reason: a program that builds a URL from its port tag then
+    gets the connection error that it already handles for a dead owner.
+    """
+    if not selection.tagged:
         raise NoMember(f"no live member has {_format_tags(tags)}; use set_tags to tag this node")
-    return member
+    return Member(NOBODY_ADDRESS, tags=selection.tagged[0].tags, health="dead", ill="no member is in service")
 
 
 def too_few_error(

@@ -87,6 +87,9 @@ class Events(BlockingIterator[Event]):
             self._changed.notify()
         run_callback(self._wake, _WAKE_DESCRIPTION)
 
+    def handle_join_change(self) -> None:
+        """Learn that `MemberSnapshot.has_joined` has changed. That is no event, but it moves keys."""
+
     def end(self, problem: GossipError | None) -> None:
         """End the stream. For use by the library.
 

@@ -20,6 +20,7 @@ from gossip.core.views.selection import (
 )
 
 RESERVED_TAG_PREFIX = "gossipd."  # tags that gossipd sets itself; the library hides them
+NOBODY_ADDRESS = "nobody.invalid:0"  # never resolves (RFC 6761); an empty host would mean this host
 _STARTED_TAG = "gossipd.since"  # the start time; older nodes forward it as an ordinary tag
 
 
@@ -61,7 +62,7 @@ class Member:
     name: its name, or "". Names need not be unique.
     state: a digit from 0 to 9 whose meaning is up to you. Liveness is in `health`.
     tags: its tags, as an immutable mapping.
-    health: `ok`, or `suspect` if it failed the last probe. In a MemberDead or MemberLeft, `dead` or `left`.
+    health: `ok`, or `suspect` if it failed the last probe. For a former member, `dead` or `left`.
     since: when it set its state, in Unix seconds by its own clock.
     started: when its process started, by the same clock; 0 if it does not report that.
     unreachable_since: when it became unreachable from this node although alive, in Unix seconds; or None.
@@ -88,6 +89,10 @@ class Member:
     availability: Availability = field(default=AVAILABLE, compare=False, repr=False)
     policy: Policy = field(default=Policy(), compare=False, repr=False)
     certified_tags: Mapping[str, str] = field(default=Tags(), compare=False, repr=False)
+
+    def __bool__(self) -> bool:
+        """False only for the placeholder that `owner` and `oldest` return while nobody is in service."""
+        return self.address != NOBODY_ADDRESS
 
     @property
     def host(self) -> str:
@@ -216,7 +221,7 @@ class EventsLost(_Base):
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """`key` moved from the member `before` to `owner`. Either is None if no live member had the tags."""
+    """`key` moved from the member `before` to `owner`. Either is None if the key had no owner."""
 
     key: Any
     before: Member | None

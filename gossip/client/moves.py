@@ -1,4 +1,4 @@
-"""Track which keys change their owner when members join, leave or change their tags."""
+"""Track which keys change their owner when members join, leave, or change their tags or health."""
 
 from __future__ import annotations
 
@@ -7,10 +7,17 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any
 
 from gossip.client.event_queue import BlockingIterator, Events
-from gossip.client.members import Move
+from gossip.client.members import EventsLost, Move
 from gossip.client.rendezvous import OwnerCache
 from gossip.client.session import Session
 from gossip.client.timeouts import Deadline
+
+
+class _ChangeSignal(Events):
+    """A queue that only signals that owners may have changed. Its events themselves are unused."""
+
+    def handle_join_change(self) -> None:
+        self.put(EventsLost(0))
 
 
 class Moves(BlockingIterator[Move]):
@@ -34,7 +41,7 @@ class Moves(BlockingIterator[Move]):
         self._keys = keys if isinstance(keys, Collection) else tuple(keys)
         self._owner_cache = OwnerCache(max(10_000, 2 * len(self._keys)))
         self._moves: deque[Move] = deque()
-        self._changed = Events(1, wake, tags, holds)  # only a signal: the events themselves are unused
+        self._changed = _ChangeSignal(1, wake, tags, holds)
         session.subscribe(self._changed)
         self._last = session.snapshot.select(tags).with_owner_cache(self._owner_cache)
 

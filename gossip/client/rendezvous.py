@@ -28,13 +28,20 @@ if TYPE_CHECKING:
 class MemberSelection:
     """The members of one snapshot that match one tag filter, with lookups of owners and the oldest member.
 
-    `added_at` and `revision` are those of the MemberSnapshot. Derived data is cached without a lock, because
-    a forked child could inherit a lock that nobody will release.
+    `tagged` has all of them, and `members` those that may own keys and lead. `added_at` and `revision` are
+    those of the MemberSnapshot. Derived data is cached without a lock, because a forked child could inherit a
+    lock that nobody will release.
     """
 
     def __init__(
-        self, members: Sequence[Member], added_at: Mapping[str, int], revision: int, owner_cache: OwnerCache
+        self,
+        tagged: Sequence[Member],
+        members: Sequence[Member],
+        added_at: Mapping[str, int],
+        revision: int,
+        owner_cache: OwnerCache,
     ) -> None:
+        self.tagged = tagged
         self.members = members
         self._added_at = added_at
         self._revision = revision
@@ -44,7 +51,7 @@ class MemberSelection:
 
     def with_owner_cache(self, owner_cache: OwnerCache) -> MemberSelection:
         """Return a selection of the same members that uses `owner_cache` instead of the shared cache."""
-        return MemberSelection(self.members, self._added_at, self._revision, owner_cache)
+        return MemberSelection(self.tagged, self.members, self._added_at, self._revision, owner_cache)
 
     def owner(self, key: object) -> Member | None:
         """Return the member with the highest score for `key`, or None if there are no members.

@@ -10,6 +10,7 @@ from __future__ import annotations
 import weakref
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from math import inf
 
 from gossip.client.event_queue import Events
 from gossip.client.members import (
@@ -24,9 +25,10 @@ from gossip.client.members import (
     UserEvent,
     member_from_row,
 )
-from gossip.client.snapshot import CheckedHost, MemberSnapshot
+from gossip.client.snapshot import MemberSnapshot, RetainedHost
 from gossip.common.control.client import ControlMessage
 from gossip.common.control.rows import MemberRow
+from gossip.core.views.selection import find_departure_left_s, is_discoverable
 from gossip.core.wire.address import Address, is_in_networks
 
 
@@ -77,6 +79,8 @@ class Replica:
         rows: Iterable[ControlMessage],
         unverified: Container[str] | None = (),
         allow: Sequence[str] = (),
+        *,
+        has_joined: bool = True,
     ) -> None:
         """Replace the members by the node's full list, and emit events for the differences.
 
@@ -85,6 +89,9 @@ class Replica:
 
         `unverified` is None for a node up to 0.11.0, whose list may lack a live member without saying so.
         Such a member has left, as in that release, because a false death could start a failover.
+
+        `has_joined` is the node's verdict. Once true, it holds for as long as the node's process runs.
+        Otherwise a first worker would drop its keys while it probes the second.
         """
         current = {row.address: row for row in map(MemberRow, rows)} | (self._rows_since_request or {})
         self._rows_since_request = None
@@ -109,8 +116,24 @@ class Replica:
                 events.append(MemberUpdated(suspect, member))
         for row in current.values():
             events += self._diff_row(row, changes)
-        checked = {address: _read_checked_host(row) for address, row in current.items() if row.fallback}
-        self._publish(changes, events, checked)
+        retained = {address: host for address, row in current.items() if (host := self._read_retained(row))}
+        had_joined = self.snapshot.has_joined
+        has_joined = has_joined or (had_joined and not self._has_restarted(changes))
+        self._publish(changes, events, retained, has_joined)
+        if has_joined != had_joined:
+            for subscriber in self.subscribers:
+                subscriber.handle_join_change()
+
+    def _has_restarted(self, changes: Mapping[str, Member | None]) -> bool:
+        """Return whether `changes` show that the replicated node is another process than before."""
+        before = self.snapshot.members.get(self.address)
+        now = changes.get(self.address, before)
+        return before is None or now is None or before.started != now.started
+
+    @property
+    def is_alone(self) -> bool:
+        """Whether the node has no peer. A change of this concerns rows that no event brings."""
+        return len(self.snapshot.members) < 2
 
     def apply_event(self, message: ControlMessage) -> None:
         """Apply an `event` message of the control socket, and emit the resulting library events.
@@ -127,7 +150,7 @@ class Replica:
             if not self.is_frozen:
                 changes: dict[str, Member | None] = {}
                 events = [*self._diff_row(row, changes, event["event"] if event else "")]
-                self._publish(changes, events, self._update_checked(row))
+                self._publish(changes, events, self._update_retained(row))
         if event is not None and event["event"] == "user_event_heard":
             self.emit(UserEvent(event["name"], event["text"], event["sender"]))
 
@@ -138,14 +161,29 @@ class Replica:
             now = replace(before, health="suspect")
             self._publish({self.address: now}, [MemberUpdated(now, before)])
 
-    def _update_checked(self, row: MemberRow) -> Mapping[str, CheckedHost] | None:
-        """Return the snapshot's `checked` with a row applied, or None if the row does not concern it."""
-        checked = self.snapshot.checked
-        if row.fallback:
-            return {**checked, row.address: _read_checked_host(row)}
-        if row.address in checked:
-            return {address: host for address, host in checked.items() if address != row.address}
-        return None
+    def _update_retained(self, row: MemberRow) -> Mapping[str, RetainedHost] | None:
+        """Return the snapshot's `retained` with a row applied, or None if the row does not concern it."""
+        host = self._read_retained(row)
+        if host is None and row.address not in self.snapshot.retained:
+            return None
+        now = self.snapshot.clock()
+        retained = {
+            address: each
+            for address, each in self.snapshot.retained.items()
+            if address != row.address and (each.fallback or now < each.expires_at)
+        }
+        if host is not None:
+            retained[row.address] = host
+        return retained
+
+    def _read_retained(self, row: MemberRow) -> RetainedHost | None:
+        """Return the host of a row, or None if `members` has all that discovery needs to know of it."""
+        if not is_discoverable(row) or (row.is_live and not row.fallback):
+            return None
+        member = member_from_row(row)
+        if not row.is_live:
+            member = replace(member, health="left" if row.status == "left" else "dead")
+        return RetainedHost(member, row.fallback, self.snapshot.clock() + (find_departure_left_s(row) or inf))
 
     def _diff_row(
         self, row: MemberRow, changes: dict[str, Member | None], event: str = ""
@@ -192,11 +230,12 @@ class Replica:
         self,
         changes: Mapping[str, Member | None],
         events: Iterable[Event],
-        checked: Mapping[str, CheckedHost] | None = None,
+        retained: Mapping[str, RetainedHost] | None = None,
+        has_joined: bool | None = None,
     ) -> None:
         """Update the snapshot and then emit `events`, so that a reader finds each change in `members()`."""
-        if changes or checked is not None:
-            self.snapshot = self.snapshot.with_changes(changes, self.address, checked)
+        if changes or retained is not None:
+            self.snapshot = self.snapshot.with_changes(changes, self.address, retained, has_joined)
         for event in events:
             self.emit(event)
 
@@ -223,13 +262,6 @@ class Replica:
                 return [event.member, event.before]
             case MemberJoined() | MemberLeft() | MemberDead():
                 return [event.member]
-
-
-def _read_checked_host(row: MemberRow) -> CheckedHost:
-    member = member_from_row(row)
-    if not row.is_live:
-        member = replace(member, health="left" if row.status == "left" else "dead")
-    return CheckedHost(member, row.fallback)
 
 
 def _describe_departure(member: Member, row: MemberRow, event: str) -> Event:

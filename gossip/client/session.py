@@ -100,10 +100,16 @@ class NodeSession:
         self._ensure_feed().has_members.wait(_FIRST_SYNC_TIMEOUT_S)
 
     def wait_until_joined(self, join_s: float) -> None:
-        """Wait up to `join_s` for the node to finish joining. Log a warning if it is still alone."""
+        """Wait up to `join_s` for the join and the first results of the checks. Warn if the join fails.
+
+        A program that asks `oldest` only once, right after its start, would otherwise find itself starting.
+        """
         feed = self._ensure_feed()
-        if not feed.is_complete.wait(to_lock_timeout(join_s)) and len(feed.replica.snapshot.members) == 1:
-            LOG.warning("%s is continuing without peers: %s", self.address, feed.incomplete_reason)
+        if feed.is_settled.wait(to_lock_timeout(join_s)):
+            return
+        if feed.replica.is_alone and not feed.replica.snapshot.has_joined:
+            reason = feed.incomplete_reason or "no seed has responded"
+            LOG.warning("%s is continuing without peers: %s", self.address, reason)
 
     @property
     def snapshot(self) -> MemberSnapshot:

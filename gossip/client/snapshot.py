@@ -2,24 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from time import monotonic
 from typing import NamedTuple
 
 from gossip.client.members import (
     Member,
 )
 from gossip.client.rendezvous import MemberSelection, OwnerCache
-from gossip.core.views.selection import Fallback
+from gossip.core.views.selection import Availability, Fallback, Policy, Query, Tier, select
 
 _CACHED_FILTERS_MAX = 100  # how many different tag filters are cached
 _TagFilter = tuple[tuple[str, str], ...]
 
 
-class CheckedHost(NamedTuple):
-    """A host with instances that the node lists by a fallback check. It need not be a live member."""
+class RetainedHost(NamedTuple):
+    """A host that discovery may list although it need not be a live member.
+
+    It has instances that pass a `fallback` check, or it departed recently. The grace period of a departure
+    ends at `expires_at`, on the snapshot's clock.
+    """
 
     member: Member
     fallback: Fallback
+    expires_at: float
 
 
 class MemberSnapshot:
@@ -36,17 +43,24 @@ class MemberSnapshot:
         revision: int = 0,
         owner_caches: dict[_TagFilter, OwnerCache] | None = None,
         own_address: str = "",
-        checked: Mapping[str, CheckedHost] | None = None,
+        retained: Mapping[str, RetainedHost] | None = None,
+        has_joined: bool = False,
+        clock: Callable[[], float] = monotonic,
     ) -> None:
         """Create a snapshot.
 
-        added_at: for each address, the revision in which that member joined or last changed its tags.
+        added_at: for each address, the revision in which that member joined, or last changed its tags or
+            its right to own keys.
         revision: increases by one with each successor.
         owner_caches: an OwnerCache per tag filter, shared with earlier and later snapshots.
         own_address: the address of the node whose view this is, or "" before the first sync.
-        checked: the hosts that pass a fallback check, by address; only `instances` reads them.
+        retained: the hosts that only `discover` and `instances` read, by address.
+        has_joined: whether that node has joined its cluster, or is its first member.
+        clock: returns monotonic seconds, which are virtual in a simulation.
         """
-        self.checked = checked or {}
+        self.retained = retained or {}
+        self.has_joined = has_joined
+        self.clock = clock
         self.own_address = own_address
         self.members: Mapping[str, Member] = members or {}
         self._added_at = dict.fromkeys(self.members, revision) if added_at is None else added_at
@@ -58,7 +72,8 @@ class MemberSnapshot:
         self,
         changes: Mapping[str, Member | None],
         own_address: str = "",
-        checked: Mapping[str, CheckedHost] | None = None,
+        retained: Mapping[str, RetainedHost] | None = None,
+        has_joined: bool | None = None,
     ) -> MemberSnapshot:
         """Return the next snapshot. `changes` maps an address to its new Member, or to None to remove it."""
         members = dict(self.members)
@@ -71,16 +86,33 @@ class MemberSnapshot:
                 added_at.pop(address, None)
             else:
                 members[address] = member
-                if before is None or before.tags != member.tags:
+                if before is None or _worker_fields(before) != _worker_fields(member):
                     added_at[address] = revision
+        own_address = own_address or self.own_address
+        if has_joined and not self.has_joined and own_address in members:
+            added_at[own_address] = revision
         return MemberSnapshot(
             members=members,
             added_at=added_at,
             revision=revision,
             owner_caches=self._owner_caches,
-            own_address=own_address or self.own_address,
-            checked=self.checked if checked is None else checked,
+            own_address=own_address,
+            retained=self.retained if retained is None else retained,
+            has_joined=self.has_joined if has_joined is None else has_joined,
+            clock=self.clock,
         )
+
+    def list_discoverable(self) -> list[Member]:
+        """Return the hosts among which discovery chooses now: the members and the retained hosts."""
+        hosts = dict(self.members)
+        now = self.clock()
+        for address, host in self.retained.items():
+            if now < host.expires_at:
+                hosts[address] = host.member
+            elif host.fallback:
+                expired = host.member.availability._replace(base=Tier.EXCLUDED)
+                hosts[address] = replace(host.member, availability=expired)
+        return [*hosts.values()]
 
     def select(self, tags: Mapping[str, object]) -> MemberSelection:
         """Return the members with these tags, cached per filter. "" or None matches a missing tag."""
@@ -92,9 +124,29 @@ class MemberSnapshot:
             if len(self._owner_caches) >= _CACHED_FILTERS_MAX:
                 self._owner_caches.clear()
             required = dict(tag_filter)
-            members = [member for member in self.members.values() if member.has(required)]
+            tagged = [member for member in self.members.values() if member.has(required)]
+            query = Query(tag_filter)
+            workers = [member for member in tagged if self._may_work(member, query)]
             owner_cache = self._owner_caches.setdefault(tag_filter, OwnerCache())
             selection = self._selections[tag_filter] = MemberSelection(
-                members, self._added_at, self._revision, owner_cache
+                tagged, workers, self._added_at, self._revision, owner_cache
             )
         return selection
+
+    def _may_work(self, member: Member, query: Query) -> bool:
+        """Return whether a member that matches `query` may own keys and lead.
+
+        Only what the member says of itself counts, because every node has the same record of it. If this
+        node's policy counted, or that it finds the member flapping, two nodes would name different owners.
+        """
+        if member.address == self.own_address and not self.has_joined:
+            return False
+        if not member.availability.problems:
+            return True
+        reported = replace(member, availability=Availability(problems=member.availability.problems))
+        return bool(select([reported], query, Policy(fail_open=False)))
+
+
+def _worker_fields(member: Member) -> tuple[object, ...]:
+    """Return the values whose change can make a member the owner of further keys."""
+    return member.tags, member.availability.problems

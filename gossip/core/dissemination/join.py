@@ -46,6 +46,7 @@ class JoinSchedule:
         self._postponed: list[Address] = []  # got no request slot at the last attempt; longest wait first
         self._names: tuple[str, ...] = ()
         self._addresses: dict[str, set[Address]] = {}  # by name, without this node's own
+        self._is_seed = False  # whether a name leads to this node
         self._failed: set[Address] = set()  # addresses whose last pull yielded no member
         self._reported: dict[str, set[str]] = {}  # by name, the reasons logged since it last led to a member
         self.failures: dict[str, ev.JoinFailed] = {}  # by name, the latest since then, logged or not
@@ -91,6 +92,11 @@ class JoinSchedule:
         return 0 < len(self._names) == len(self._addresses) and not any(self._addresses.values())
 
     @property
+    def is_only_seed_up(self) -> bool:
+        """Whether this node is one of its seeds and all others have failed, as when it starts first."""
+        return self._is_seed and all(each <= self._failed for each in self._addresses.values())
+
+    @property
     def awaits_seed(self) -> bool:
         """Whether the node has seeds, is not one of them, and has never met one."""
         if self._answered or not self._names:
@@ -131,6 +137,7 @@ class JoinSchedule:
         """Store each name's addresses or lookup error. Return JoinFailed for errors not yet reported."""
         own = self._membership.table.local_record.address
         self._addresses = {name: {*each} - {own} for name, each in found.items() if not isinstance(each, str)}
+        self._is_seed = any(own in each for each in found.values() if not isinstance(each, str))
         self._failed.intersection_update(set[Address]().union(*self._addresses.values()))
         unknown = ((name, reason) for name, reason in found.items() if isinstance(reason, str))
         return [event for name, reason in unknown for event in self._report(name, reason, None)]

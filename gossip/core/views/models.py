@@ -169,6 +169,7 @@ class NodeStatus(Struct, frozen=True):
     seed_failures: Mapping[str, JoinFailed] = {}  # the latest of each failing entry of `node.join`
     allowance_s: float = 0.0  # the extra time that it allows a silent member, because of its own lag
     drained_since: int | None = None  # in Unix seconds
+    is_only_seed_up: bool = False  # whether `node.join` leads to this node, and its other seeds have failed
 
     @property
     def blacklisted(self) -> int:

@@ -116,6 +116,7 @@ class NodeViews:
             is_partitioned=self_check.is_partitioned,
             clock_ahead_s=self_check.clock_ahead_s,
             is_bootstrap=self._join_schedule.leads_to_itself,
+            is_only_seed_up=self._join_schedule.is_only_seed_up,
             unhealthy_reason=None if own.health_failure is None else own.health_failure.why,
             failed_candidates=len(membership.tombstones) - len(listed),
             displaced=len(displaced),

@@ -181,6 +181,7 @@ class OverviewMessage(_ServerMessage, frozen=True, tag="picture"):
     # empty, which tells a client that this node explains them.
     unverified: list[str] | msgspec.UnsetType = msgspec.UNSET
     allow: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    has_joined: bool | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="joined")
 
 
 class TraceMessage(_ServerMessage, frozen=True, tag="trace"):

@@ -32,10 +32,12 @@ class SharedOverview:
         why_incomplete: Callable[[], str | None],
         why_waiting: Callable[[], str | None],
         list_unverified: Callable[[], list[str]],
+        has_joined: Callable[[], bool],
     ) -> None:
         self._node = node
         self._why_incomplete = why_incomplete
         self._why_waiting = why_waiting
+        self._has_joined = has_joined
         self._settings = settings
         self._list_unverified = list_unverified
         self._lock = Semaphore()
@@ -50,9 +52,12 @@ class SharedOverview:
             if self._latest_build <= begun_before_request:
                 self._builds_begun += 1
                 reasons = self._why_incomplete(), self._why_waiting()  # first, because the build may yield
+                has_joined = self._has_joined()
                 unverified = self._list_unverified()
                 allow = self._settings.current.gossip.allow or UNSET
-                message = protocol.OverviewMessage(0, build_overview(self._node), *reasons, unverified, allow)
+                message = protocol.OverviewMessage(
+                    0, build_overview(self._node), *reasons, unverified, allow, has_joined
+                )
                 self._tail = protocol.encode_message(message).removeprefix(_HEAD % 0)
                 self._latest_build = self._builds_begun
             return _HEAD % request_id, self._tail

@@ -223,6 +223,18 @@ class Readiness:
         alone = f"the node knows no other member yet; waiting up to {FIRST_PEER_S:g} s for one to connect"
         return (self._has_other_seeds and self._why_not_joined()) or alone
 
+    def has_joined(self) -> bool:
+        """Return whether the node has joined or is its cluster's first member, so its program may take work.
+
+        If all workers share one list of seeds, the first to start finds none of the others. It may begin
+        alone if it is on that list, because the others will find it. Any other lone node may be cut off from
+        a running cluster, whose members still do all the work.
+        """
+        status = self._node.status()
+        if self._has_joined or status.members > 1:
+            return self.why_incomplete() is None
+        return not self._seeds or status.is_only_seed_up
+
     def why_incomplete(self) -> str | None:
         """Return why the node has not finished joining, or None.
 

@@ -115,7 +115,7 @@ def test_a_worker_with_the_wrong_secret_takes_no_jobs(start_worker, tmp_path: Pa
     wait_until(lambda: outsider.passes, outsider.errors.read_text)
     with Cluster.attach("w3") as node:
         wait_until(lambda: not node.me.ill, "the first check to pass")  # a starting worker takes none anyway
-        assert all(node.owner(job, role="worker") == node.me for job in JOBS)
+        assert not any(node.owner(job, role="worker") for job in JOBS)
     seen = len(outsider.passes)
     wait_until(lambda: len(outsider.passes) > seen + 1, outsider.errors.read_text)
     assert not any(outsider.passes)

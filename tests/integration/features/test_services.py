@@ -113,8 +113,7 @@ def test_all_consumers_agree(hosts, keep_ill, fail_open):
     sets = [f"services.shop.fail_open={fail_open}"]
     site = make_site(*hosts, sets=sets, keep_ill=keep_ill, fail_open=not fail_open)
     found = ask_everyone(site)
-    if "left" not in " ".join(hosts):  # the library skips members that have left
-        found["library"] = sorted(each.address for each in open_library(site).instances("shop"))
+    found["library"] = sorted(each.address for each in open_library(site).instances("shop"))
     assert found == dict.fromkeys(found, found["dns"])
 
 

@@ -203,3 +203,22 @@ def test_a_program_may_come_back_at_its_address() -> None:
 def test_the_docstring_example_is_true() -> None:
     found = call_in_thread(doctest.testmod, gossip.testing)
     assert found.attempted and not found.failed
+
+
+def test_a_simulated_worker_that_has_not_joined_does_not_lead() -> None:
+    world = World()
+    first = world.join()
+    world.suspect(first)
+    second = world.join()
+    assert not second.oldest()
+    world.heal()
+    assert second.oldest() == first.me and second.me in second.owners("key")
+
+
+def test_a_member_that_has_left_drops_out_of_discovery_in_virtual_time() -> None:
+    world = World()
+    client, cache = world.join(), world.join(tags={"role": "cache"})
+    cache.close()
+    assert [each.health for each in client.discover(role="cache")] == ["left"]
+    world.wait(10)
+    assert client.discover(role="cache") == []
