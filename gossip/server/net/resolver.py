@@ -148,13 +148,17 @@ def resolve_all(names: Iterable[str]) -> Mapping[str, list[Address] | str]:
 def narrow_own_name(found: Mapping[str, list[Address] | str], own: Address) -> dict[str, list[Address] | str]:
     """Return lookup results in which this host's name leads to the IP of `own`, the node's address.
 
-    With nss-myhostname the name resolves to all of the host's IPs, where the node would look for peers in
-    vain. With another port the name means another node, so its other IPs only move to the end.
+    With nss-myhostname the name resolves to all of the host's IPs, and on Debian to 127.0.1.1, where the node
+    would find no peer. With another port the name means another node, so its other IPs only move to
+    the end.
     """
     narrowed = dict(found)
     for name, addresses in found.items():
-        if not isinstance(addresses, str) and is_own_hostname(split_host_port(name)[0]):
-            narrowed[name] = (
-                [own] if own in addresses else sorted(addresses, key=lambda each: each.host != own.host)
-            )
+        if isinstance(addresses, str) or not is_own_hostname(split_host_port(name)[0]):
+            continue
+        is_loopback_alias = all(each.is_loopback and each.port == own.port for each in addresses)
+        if own in addresses or (is_loopback_alias and not own.is_loopback):
+            narrowed[name] = [own]
+        else:
+            narrowed[name] = sorted(addresses, key=lambda each: each.host != own.host)
     return narrowed

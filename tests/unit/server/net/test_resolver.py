@@ -81,3 +81,13 @@ def test_the_hosts_own_name_leads_to_the_nodes_ip(monkeypatch: pytest.MonkeyPatc
     neighbours = [bridge._replace(port=2), ONE._replace(port=2)]
     found = {"web-1:1": [bridge, ONE], "web-1:2": neighbours, "pool:1": [bridge, ONE], "web-1:3": "failed"}
     assert resolver.narrow_own_name(found, ONE) == found | {"web-1:1": [ONE], "web-1:2": neighbours[::-1]}
+
+
+def test_the_hosts_own_name_leads_to_the_node_if_it_resolves_to_loopback(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(socket, "gethostname", lambda: "web-1")
+    found = {"web-1:5001": [Address("127.0.1.1", 5001)], "web-1:5002": [Address("127.0.1.1", 5002)]}
+    own = Address("10.0.0.5", 5001)
+    assert resolver.narrow_own_name(found, own) == found | {"web-1:5001": [own]}
+    assert resolver.narrow_own_name(found, Address("127.0.0.2", 5001)) == found
