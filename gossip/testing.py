@@ -272,9 +272,8 @@ class _SimulatedSession:
                 "member": to_builtins(row),
                 "lost": 0,
             }
-            was_alone = self._replica.is_alone
             self._replica.apply_event(message)
-            if self._replica.is_alone != was_alone:
+            if not (self._replica.is_alone or self._replica.snapshot.has_joined):
                 self.sync_members()
 
     def sync_members(self) -> None:

@@ -33,7 +33,7 @@ from gossip.client.members import NodeFailed, NodeGone
 from gossip.client.signals import run_before_fatal_signal
 from gossip.client.subprocesses import gossipd_command, last_line, wait_or_kill
 from gossip.common.control.client import ControlClient
-from gossip.common.util.lifeline import ANY_PORT_OPTION, EMBEDDED_OPTION, PROGRAM_FAILED, PROGRAM_FINISHED
+from gossip.common.util.lifeline import ANY_PORT, EMBEDDED_OPTION, PROGRAM_FAILED, PROGRAM_FINISHED
 from gossip.common.util.python_settings import format_settings_option
 from gossip.core.bounded_dict import put_bounded
 from gossip.core.text import format_count, printable
@@ -75,7 +75,7 @@ class NodeProcess:
         self._options = ["--until-eof", EMBEDDED_OPTION]
         listen = str(self._node.get("listen", ""))
         if not listen or len(expand_port_range(listen)) > 1:
-            self._options.append(ANY_PORT_OPTION)
+            self._options.append(ANY_PORT)
         self._settings = {**settings, "log": log, "node": self._node}
         self._socket = settings.get("control", {}).get("socket", "auto")
         if not self._socket:

@@ -132,7 +132,7 @@ class Replica:
 
     @property
     def is_alone(self) -> bool:
-        """Whether the node has no peer. A change of this concerns rows that no event brings."""
+        """Whether the node has no peer."""
         return len(self.snapshot.members) < 2
 
     def apply_event(self, message: ControlMessage) -> None:

@@ -4,7 +4,7 @@ import signal
 from typing import Final
 
 EMBEDDED_OPTION: Final = "--embedded"
-ANY_PORT_OPTION: Final = "--embedded-any-port"  # the library chose the port, and may choose another next time
+ANY_PORT: Final = "any-port"  # its value if the library chose the port, and may choose another next time
 # Either message makes the node leave. Only the first one counts.
 PROGRAM_FINISHED: Final = b"."
 PROGRAM_FAILED: Final = b"!"

@@ -172,7 +172,7 @@ def following(served: ControlFixture) -> Iterator[Feed]:
     feed = Feed(str(served.path), str(OWN), None)
     feed.start()
     try:
-        wait_until(feed.is_complete.is_set)
+        wait_until(feed.is_settled.is_set)
         yield feed
     finally:
         feed.close()
