@@ -20,13 +20,14 @@ from gossip.core.snapshot import NO_ALERT_STATE, PersistedTombstone, Snapshot
 from gossip.core.views.history import DAY_S, MAX_HISTORY_ENTRIES
 from gossip.core.views.models import HistoryEntry
 from gossip.core.wire.address import Address
-from gossip.core.wire.record import fingerprint_receivers, sign_record
+from gossip.core.wire.record import sign_record
 from gossip.features.alerts.incidents import Delivery, Incident
 from gossip.features.alerts.recorder import derive_departure_fingerprint
+from gossip.features.alerts.succession import derive_saved_keys
 from gossip.server.net.signatures import Ed25519
 from gossip.server.snapshot_store import SnapshotStore
 
-LEFT_AFTER_S = 600  # `notify.left_after_s`, as `install` sets it
+LEFT_AFTER_S = 600  # the default of `notify.left_after_s`
 _MARGIN_S = 900.0  # no host becomes overdue or is forgotten during a run
 _DIES_EVERY = 10  # the other hosts leave gracefully, but without a drain
 _TAGS = {"role": "web", "http": "8080"}
@@ -122,7 +123,7 @@ def _make_history_entry(host: _Departure) -> HistoryEntry:
 
 def _make_alert_state(hosts: Sequence[_Departure], own: Address, receiver: str, now: float) -> Raw:
     """Return the notifier's saved state, in which deaths and graceful departures have separate outboxes."""
-    deaths = fingerprint_receivers((receiver,))
+    (deaths,) = derive_saved_keys([receiver])
     departures = derive_departure_fingerprint(deaths)
     incidents: dict[str, list[Incident]] = {deaths: [], departures: []}
     for host in hosts:

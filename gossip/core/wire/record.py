@@ -15,14 +15,14 @@ import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
-from hashlib import blake2b
+from hashlib import pbkdf2_hmac
 from itertools import chain
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote
 
-from gossip.core.redaction import redact_to_hosts_for_fingerprint
 from gossip.core.text import format_count, normalize_text, printable
 from gossip.core.wire.address import Address, try_parse_address
+from gossip.core.wire.destination import find_destination
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.health_tags import (
     FAILING_TAG,
@@ -73,6 +73,7 @@ _STARTED_TAG = "gossipd.since"  # when the process started, in Unix seconds
 RECEIVERS_TAG: Final = "gossipd.notify"  # fingerprints of the node's alert receivers
 FINGERPRINT_SEPARATOR: Final = ","
 _FINGERPRINT_BYTES = 3
+_FINGERPRINT_ITERATIONS = 20_000  # about 10 ms
 _TRANSPORTS_TAG: Final = "gossipd.calls"  # sent by 0.5.1 and 0.6.0; ignored, and hidden from the user
 _NAME_OVERFLOW_TAG = "gossipd.name"  # the remainder of a long name, in base64 to save space
 _BASE64 = re.compile(r"(?:[\w-]{4})*(?:[\w-]{2,3})?", re.ASCII)
@@ -369,21 +370,15 @@ def _quote_text(text: str) -> str:
 def fingerprint_receivers(urls: tuple[str, ...]) -> str:
     """Return comma-separated fingerprints of `notify.urls`, by which nodes find shared receivers.
 
-    A fingerprint hashes only the URL's host (or program) and its position among URLs with the same host, so
-    it reveals nothing about a token in the URL.
+    A fingerprint hashes the receiver's destination, and its position among those with the same destination.
+    Every member sees it, and a destination may be a secret, such as a webhook's path. So the hash is far too
+    short to single out a token, and slow, as for a password.
     """
     seen = Counter[str]()
     fingerprints = []
-    for url in urls:
-        receiver = (
-            url.split()[0]
-            if url.startswith("exec:") and url.split()
-            else redact_to_hosts_for_fingerprint(url)
-        )
-        seen[receiver] += 1
-        fingerprints.append(
-            blake2b(
-                f"{receiver} {seen[receiver]}".encode("utf-8", "replace"), digest_size=_FINGERPRINT_BYTES
-            ).hexdigest()
-        )
-    return FINGERPRINT_SEPARATOR.join(fingerprints)
+    for destination in map(find_destination, urls):
+        seen[destination] += 1
+        text = f"{destination} {seen[destination]}".encode("utf-8", "replace")
+        salt = RECEIVERS_TAG.encode()
+        fingerprints.append(pbkdf2_hmac("sha256", text, salt, _FINGERPRINT_ITERATIONS, _FINGERPRINT_BYTES))
+    return FINGERPRINT_SEPARATOR.join(each.hex() for each in fingerprints)

@@ -27,7 +27,7 @@ class DeliveryClaim(NamedTuple):
     """A node's statement that it sent an alert about the incidents with these `fingerprints`.
 
     `alert_id` is the sender's Unix time in milliseconds. `is_confirmed` is False if the receiver did not
-    acknowledge the alert.
+    acknowledge the alert. The snapshot stores a claim as an array, so the order of the fields is fixed.
     """
 
     kind: AlertKind

@@ -222,10 +222,7 @@ def _post(recipient: ReceiverSpec, encode: Callable[[], Content], deadline: floa
 
 
 def _pin_discord_version(url: str) -> str:
-    """Make a Discord webhook use API version 10. The default version gives Retry-After in milliseconds.
-
-    The receiver's own URL stays as it is, because nodes of all releases must agree on its fingerprint.
-    """
+    """Make a Discord webhook use API version 10. The default version gives Retry-After in milliseconds."""
     return _OLD_DISCORD_API.sub(r"\1/v10", url)
 
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain, repeat
 from math import inf
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import gevent
 from gevent import Greenlet
@@ -54,7 +54,7 @@ from gossip.features.alerts.scheduler import (
     PendingAlert,
     SenderView,
 )
-from gossip.features.alerts.succession import find_predecessors
+from gossip.features.alerts.succession import derive_saved_keys, find_predecessors
 
 _STALL_S = 2.0  # waking this late means that the process was stalled
 _PAUSE_S = 0.1
@@ -64,12 +64,22 @@ _STARTUP_S = 20.0  # how long a starting node needs to learn what happened while
 _FOREIGN_CLAIMS_MAX = 1000
 
 
+class _ForeignClaim(NamedTuple):
+    """A peer's claim about a receiver that this node lacks. The snapshot stores the fields by position."""
+
+    fingerprint: str
+    sender: Address
+    claim: DeliveryClaim
+    received_at: float  # Unix seconds
+
+
 class _SavedState(Struct):
     """The alerting part of the snapshot. The field names are part of the file format.
 
-    The tables are keyed by the outbox's fingerprint. `spent` has the budget charges, and `checks` the `check`
-    of each, which older versions could not read in `spent`. `at` is the Unix time up to which this node had
-    received its peers' claims.
+    The tables are keyed by `Notifier._find_saved_key`. `spent` has the budget charges, and `checks` the
+    `check` of each, which older versions could not read in `spent`. `at` is the Unix time up to which this
+    node had received its peers' claims. `claims` has the latest about other receivers, in case the node
+    restarts with one of those: no peer would deliver such a claim a second time.
     """
 
     at: float = 0.0
@@ -77,27 +87,28 @@ class _SavedState(Struct):
     spent: dict[str, list[tuple[Address, bool, Address, int, float]]] = {}
     checks: dict[str, list[str]] = {}
     displaced: dict[str, list[Incident]] = {}
+    claims: list[_ForeignClaim] = []
 
-    def put_incidents(self, fingerprint: str, incidents: Sequence[Incident]) -> None:
+    def put_incidents(self, key: str, incidents: Sequence[Incident]) -> None:
         """Store an outbox's incidents. Older versions must not find those of displaced hosts."""
-        self.incidents[fingerprint] = [each for each in incidents if not each.is_displaced]
-        self.displaced[fingerprint] = [each for each in incidents if each.is_displaced]
+        self.incidents[key] = [each for each in incidents if not each.is_displaced]
+        self.displaced[key] = [each for each in incidents if each.is_displaced]
 
-    def pop_incidents(self, fingerprint: str) -> list[Incident] | None:
+    def pop_incidents(self, key: str) -> list[Incident] | None:
         """Remove and return an outbox's incidents, or None if the outbox is new."""
-        if fingerprint not in self.incidents:
+        if key not in self.incidents:
             return None
-        return self.incidents.pop(fingerprint) + self.displaced.pop(fingerprint, [])
+        return self.incidents.pop(key) + self.displaced.pop(key, [])
 
-    def put_charges(self, fingerprint: str, charges: Sequence[BudgetCharge]) -> None:
+    def put_charges(self, key: str, charges: Sequence[BudgetCharge]) -> None:
         """Store an outbox's budget charges."""
-        self.spent[fingerprint] = [each[:-1] for each in charges]
-        self.checks[fingerprint] = [each.check for each in charges]
+        self.spent[key] = [each[:-1] for each in charges]
+        self.checks[key] = [each.check for each in charges]
 
-    def pop_charges(self, fingerprint: str) -> list[BudgetCharge]:
+    def pop_charges(self, key: str) -> list[BudgetCharge]:
         """Remove and return an outbox's budget charges."""
-        checks = chain(self.checks.pop(fingerprint, ()), repeat(""))
-        return [BudgetCharge(*each, next(checks)) for each in self.spent.pop(fingerprint, ())]
+        checks = chain(self.checks.pop(key, ()), repeat(""))
+        return [BudgetCharge(*each, next(checks)) for each in self.spent.pop(key, ())]
 
 
 class AlertingNode(HostSource, Protocol):
@@ -125,21 +136,19 @@ class Notifier:
         self._saved_starts = {view.entry.address: view.started for view in members}
         self._startup_ends = self._started.wall + _startup_remaining_s(members)
         self._recorder = IncidentRecorder(node, self._list_trackers, self._startup_ends)
-        # Both are keyed by the receiver's fingerprint.
+        # These three are keyed by the receiver's fingerprint.
+        self._saved_keys: dict[str, str] = {}
         self._outboxes: dict[str, _Outbox] = {}
         self._departure_outboxes: dict[str, _Outbox] = {}
-        # The claims about receivers that this node lacks, each with its fingerprint, sender and arrival. A
-        # corrected port or scheme changes the fingerprint. The correction reaches the nodes one by one, and
-        # without the claim of the first, each would send the open alert again.
-        self._foreign_claims: deque[tuple[str, Address, DeliveryClaim, Instant]] = deque(
-            maxlen=_FOREIGN_CLAIMS_MAX
-        )
         self._left_after_s = 0.0
         self._departure_timer: Greenlet | None = None
         try:
             self._saved = json.decode(saved or b"{}", type=_SavedState)
         except ValidationError:  # written by a later version
             self._saved = _SavedState()
+        # A new token or a corrected URL changes the fingerprint. The change reaches the nodes one by one, and
+        # without the claim of the first, each would send the open alert again.
+        self._foreign_claims = deque(self._saved.claims, maxlen=_FOREIGN_CLAIMS_MAX)
         self._startup_timer = gevent.spawn_later(_startup_remaining_s(members), self._finish_startup)
         self._reconcile_timer: Greenlet | None = None
         self._replay = ClaimReplay()
@@ -154,11 +163,9 @@ class Notifier:
 
     def configure(self, urls: Sequence[str], left_after_s: float = 0.0) -> None:
         """Start and stop outboxes to match the [notify] settings. See `succession` for who keeps what."""
-        wanted = (
-            dict(zip(fingerprint_receivers(tuple(urls)).split(FINGERPRINT_SEPARATOR), urls, strict=True))
-            if urls
-            else {}
-        )
+        fingerprints = fingerprint_receivers(tuple(urls)).split(FINGERPRINT_SEPARATOR) if urls else []
+        wanted = dict(zip(fingerprints, urls, strict=True))
+        self._saved_keys = dict(zip(fingerprints, derive_saved_keys(urls), strict=True))
         self._left_after_s = left_after_s
         before = {receiver: outbox.url for receiver, outbox in self._outboxes.items()}
         predecessors = find_predecessors(before, wanted)
@@ -190,16 +197,28 @@ class Notifier:
                 self._node, receiver, url, backoff, self._repeat_claims, is_departure=is_departure
             )
             outboxes[receiver] = outbox
+            self._adopt_foreign_claims(outbox)
             if predecessor := stopped.get(predecessors.get(receiver, "")):
-                for fingerprint, sender, claim, received in self._foreign_claims:
-                    if fingerprint == outbox.fingerprint:
-                        outbox.scheduler.incidents.record_claim(sender, claim, received)
                 outbox.take_over(predecessor)
             else:
-                known = self._saved.pop_incidents(outbox.fingerprint)
+                key = self._find_saved_key(outbox)
+                known = self._saved.pop_incidents(key)
                 if known is None:
                     known = self._incidents_from_tombstones(is_departure=is_departure)
-                outbox.scheduler.restore(known, self._saved.pop_charges(outbox.fingerprint), _now())
+                outbox.scheduler.restore(known, self._saved.pop_charges(key), _now())
+
+    def _adopt_foreign_claims(self, outbox: _Outbox) -> None:
+        """Give a new outbox the claims about its receiver that arrived before this node had the receiver."""
+        now = _now()
+        for each in self._foreign_claims:
+            if each.fingerprint == outbox.fingerprint:
+                received = Instant(each.received_at, now.mono - (now.wall - each.received_at))
+                outbox.scheduler.incidents.record_claim(each.sender, each.claim, received)
+
+    def _find_saved_key(self, outbox: _Outbox) -> str:
+        """Return the key of an outbox's incidents and budgets in the snapshot."""
+        key = self._saved_keys[outbox.receiver]
+        return derive_departure_fingerprint(key) if outbox.is_departure else key
 
     def _incidents_from_tombstones(self, *, is_departure: bool) -> list[Incident]:
         """Return a reported incident for each dead or overdue member, for an outbox with no saved state.
@@ -238,11 +257,13 @@ class Notifier:
     def snapshot(self) -> Raw:
         """Return the state to pass as `saved` after a restart, as JSON."""
         now = _now()
-        state = _SavedState()
+        recent = [each for each in self._foreign_claims if each.received_at > now.wall - CLAIM_REPLAY_S]
+        state = _SavedState(claims=recent)
         for outbox in self._all_outboxes:
             incidents, charges = outbox.scheduler.snapshot(now)
-            state.put_incidents(outbox.fingerprint, incidents)
-            state.put_charges(outbox.fingerprint, charges)
+            key = self._find_saved_key(outbox)
+            state.put_incidents(key, incidents)
+            state.put_charges(key, charges)
         informed_until = self._saved.at if now.wall < self._startup_ends else 0.0
         state.at = informed_until or now.wall
         return Raw(json.encode(state))
@@ -289,7 +310,7 @@ class Notifier:
                 outbox.scheduler.incidents.record_claim(sender, claim, now)
                 outbox.wakeup.set()
                 return
-        self._foreign_claims.append((fingerprint, sender, claim, now))
+        self._foreign_claims.append(_ForeignClaim(fingerprint, sender, claim, now.wall))
 
     def _repeat_claims(self, outbox: _Outbox, repeated: Sequence[DeliveryClaim]) -> None:
         """Rebroadcast an outbox's claims shortly, together with those of the other outboxes."""
@@ -399,7 +420,8 @@ class _Outbox:
         is_departure: bool,
     ) -> None:
         self._node = node
-        self._receiver = receiver
+        self.receiver = receiver
+        self.is_departure = is_departure
         self.fingerprint = derive_departure_fingerprint(receiver) if is_departure else receiver
         self.url = url
         self.recipient: ReceiverSpec = parse_receiver(url)
@@ -439,7 +461,7 @@ class _Outbox:
         """Return the peers with this receiver that were up well before this node, with their start times."""
         own, *others = self._node.members()
         before = (own.started or 0) - _STARTUP_S
-        senders = {*self._node.alert_senders(self._receiver)}
+        senders = {*self._node.alert_senders(self.receiver)}
         starts = {view.entry.address: view.started or inf for view in others}
         return {address: at for address, at in starts.items() if at < before and address in senders}
 
@@ -460,7 +482,7 @@ class _Outbox:
     def _cluster_view(self, members: Sequence[MemberView]) -> SenderView:
         """Summarise `members` for the scheduler."""
         suspected = sum(view.failures > 0 for view in members)
-        return SenderView(self._node.alert_senders(self._receiver), len(members), suspected)
+        return SenderView(self._node.alert_senders(self.receiver), len(members), suspected)
 
     def _send(self, alert: PendingAlert) -> None:
         """Deliver an alert, broadcast the claim, and emit an event with the outcome.

@@ -244,7 +244,7 @@ def _read_checks(source: _HealthSource, row: MemberView | None) -> _CheckStates:
 
 
 def derive_departure_fingerprint(receiver: str) -> str:
-    """Return the fingerprint for claims and saved state about departures, given that of their receiver."""
+    """Return the fingerprint or saved key for the departures of a receiver, given the receiver's own."""
     return blake2b(f"{receiver} left".encode(), digest_size=3).hexdigest()
 
 

@@ -3,15 +3,21 @@
 A successor takes over its predecessor's incidents. So a corrected URL gets the alerts that were never
 delivered, and the replacement of a working receiver gets none of them again. A receiver on another host has
 no predecessor: nothing shows that it replaces a former one, whose used-up budgets would delay its alerts.
+
+A reload compares the URLs (`find_predecessors`). The snapshot has no URLs, so a restart compares the keys
+under which the incidents are saved (`derive_saved_keys`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from hashlib import blake2b
 from typing import Final
 from urllib.parse import urlsplit
 
 from gossip.common.config.receivers import parse_receiver
+from gossip.core.redaction import redact_to_hosts_for_fingerprint
 
 
 def _find_host(url: str) -> str:
@@ -20,11 +26,11 @@ def _find_host(url: str) -> str:
     return urlsplit(receiver.url).hostname or receiver.name
 
 
-# What a receiver, given by fingerprint and URL, may share with its predecessor; the best evidence first. A
-# fingerprint counts the position among the URLs of one host, so reordering two webhooks swaps theirs.
+# What a receiver, given by fingerprint and URL, may share with its predecessor; the best evidence first.
 _TRAITS: Final[tuple[Callable[[str, str], str], ...]] = (
     lambda _, url: url,
     lambda fingerprint, _: fingerprint,
+    lambda _, url: parse_receiver(url).name,
     lambda _, url: _find_host(url),
 )
 
@@ -43,3 +49,16 @@ def find_predecessors(before: Mapping[str, str], after: Mapping[str, str]) -> di
                 predecessors[new[0]] = matching[0][0]
                 del unpaired[matching[0][0]]
     return predecessors
+
+
+def derive_saved_keys(urls: Sequence[str]) -> Iterator[str]:
+    """Yield the key of each receiver's state in the snapshot. The keys are part of the file format.
+
+    A key hashes only the server or program, and the position among the receivers that share it. Unlike the
+    fingerprint, it therefore stays the same if a webhook's token is replaced while the node is stopped.
+    """
+    seen = Counter[str]()
+    for url in urls:
+        server = url.split()[0] if url.startswith("exec:") else redact_to_hosts_for_fingerprint(url)
+        seen[server] += 1
+        yield blake2b(f"{server} {seen[server]}".encode("utf-8", "replace"), digest_size=3).hexdigest()

@@ -21,7 +21,6 @@ from gossip.core.effects import Instant
 from gossip.core.views.models import MemberReport, MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
-from gossip.core.wire.record import fingerprint_receivers
 from gossip.features.alerts import notifier as notifier_module
 from gossip.features.alerts.backoff import ReceiverBackoff
 from gossip.features.alerts.delivery import NotDelivered
@@ -365,8 +364,7 @@ def test_the_saved_state_of_version_0_3_0_is_restored() -> None:
     claims = [time.time(), ["10.0.0.1", 5001], 1798073179668, True]
     death = {"member": ["10.0.0.2", 5001], "service": "", "is_silent": True, "times": 1, "back": None}
     death |= dict.fromkeys(("began", "since", "noticed"), time.time()) | {"sent": {"lost": claims}}
-    (fingerprint,) = fingerprint_receivers(("exec:true",)).split(",")
-    notifier = Notifier(NotifyingNode(), json.dumps({"at": time.time(), "incidents": {fingerprint: [death]}}))
+    notifier = Notifier(NotifyingNode(), json.dumps({"at": time.time(), "incidents": {"a88916": [death]}}))
     notifier.configure(["exec:true"])
     ((saved,),) = read_state(notifier)["incidents"].values()
     assert ([*saved["member"]], saved["sent"]["lost"][2]) == (["10.0.0.2", 5001], 1798073179668)

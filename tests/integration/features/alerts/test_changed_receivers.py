@@ -57,6 +57,28 @@ def test_a_corrected_receiver_gets_the_open_alert_once(monkeypatch, size, pause_
     assert end_outage(site) == {RIGHT: ["lost", "back"]}
 
 
+@pytest.mark.parametrize("size", [2, 8])
+def test_each_channel_of_one_server_gets_each_alert_once(monkeypatch, size):
+    site = AlertingCluster(monkeypatch, size)
+    for number in range(1, size + 1):
+        site.set_receivers(number, RIGHT if number % 2 else OTHER)
+    site.wait(10)
+    site.fail(1, shop="HTTP 500")
+    assert end_outage(site) == {RIGHT: ["lost", "back"], OTHER: ["lost", "back"]}
+
+
+def test_a_token_that_a_rolling_restart_replaces_gets_only_the_recovery(monkeypatch):
+    site = AlertingCluster(monkeypatch, 4)
+    change(site, OTHER)
+    site.set_receivers(1)
+    site.wait(10)
+    site.fail(1, shop="HTTP 500")
+    site.wait(30)
+    for number in (2, 3, 4):
+        restart(site, number, RIGHT)
+    assert end_outage(site) == {OTHER: ["lost"], RIGHT: ["back"]}
+
+
 @pytest.mark.parametrize("size", [1, 3])
 def test_a_rolling_restart_corrects_a_path_as_a_reload_does(monkeypatch, size):
     site = AlertingCluster(monkeypatch, size + 1)

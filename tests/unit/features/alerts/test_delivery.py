@@ -19,7 +19,6 @@ from gossip.cli.main import main
 from gossip.common.config.loader import load_settings
 from gossip.common.config.receivers import ReceiverSpec, parse_receiver
 from gossip.core.redaction import format_setting
-from gossip.core.wire.record import fingerprint_receivers
 from gossip.features.alerts.delivery import MaybeDelivered, NotDelivered, send_alert
 from gossip.features.alerts.formatting import AlertMessage
 from gossip.server.net.outbound import dial
@@ -105,11 +104,6 @@ def test_a_redacted_command_is_still_a_valid_receiver(url: str) -> None:
     """`doctor` reads a running node's settings in redacted form."""
     (command,) = load_settings(sets=[f"notify.urls=exec:sh -c 'curl -d @- {url}'"]).notify.urls
     assert parse_receiver(format_setting(command)).program == ("sh", "…")
-
-
-def test_a_receiver_fingerprint_is_stable_and_reveals_no_secret() -> None:
-    assert fingerprint_receivers((URL,)) == fingerprint_receivers(("https://hooks.slack.com/services/other",))
-    assert len({*fingerprint_receivers((URL, f"{URL}2", "https://ntfy.sh/x")).split(",")}) == 3
 
 
 class Chat(BaseHTTPRequestHandler):
@@ -324,12 +318,6 @@ def test_a_bare_receiver_argument_gets_a_usage_hint(
         main(["notify", "--test", word])
     assert ended.value.code == 2
     assert f"use --set {right}; see" in capsys.readouterr().err
-
-
-def test_a_fingerprint_does_not_depend_on_registered_secrets(monkeypatch: pytest.MonkeyPatch) -> None:
-    expected = fingerprint_receivers(("https://chat.example.org/literal",))
-    monkeypatch.setattr("gossip.core.redaction._registered_secrets", ["chat.example.org"])  # ${WEBHOOK_HOST}
-    assert fingerprint_receivers(("https://chat.example.org/expanded",)) == expected
 
 
 def test_the_cause_at_the_end_of_a_programs_long_line_survives() -> None:
