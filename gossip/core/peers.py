@@ -217,6 +217,14 @@ class Tombstone(Struct):
         return self.state in DIED
 
     @property
+    def is_expected_back(self) -> bool:
+        """Whether the node left gracefully, and was not drained, replaced or gone for good."""
+        if self.state is not MemberState.LEFT or not self.is_vacant or self.is_final:
+            return False
+        health = self.record.actual_health if self.record else None
+        return health is None or health.drained is None
+
+    @property
     def is_final(self) -> bool:
         """Whether the node has announced that it should not be awaited."""
         return self.record is not None and self.record.is_final_leave

@@ -258,8 +258,8 @@ class NotifySettings(Struct, frozen=True):
     """[notify]: the receivers of alerts."""
 
     urls: tuple[str, ...] = ()
-    left_after_s: Annotated[float, Range(0, 604_800)] = 0.0
-    problems: bool = False
+    left_after_s: Annotated[float, Range(0, 604_800)] = 600.0
+    problems: bool = True
 
 
 class LogSettings(Struct, frozen=True):

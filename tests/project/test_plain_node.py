@@ -54,6 +54,7 @@ MODULES = {
     """,
     "gossip.core.wire": ANY_MODULE,
     "gossip.features": "systemd",
+    "gossip.features.alerts": "announcer own_troubles",
     "gossip.features.shell": "local",
     "gossip.process": """
         address_choice address_watch banner hangup log_reload log_status network_wait parent pause_watch

@@ -37,7 +37,6 @@ OTHER_VALUES = {
     "log.leave_out": ("pull_finished",),
     "log.levels": ("pull=debug",),
     "notify.urls": ("exec:true",),
-    "notify.left_after_s": 600.0,
 }
 
 

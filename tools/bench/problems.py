@@ -34,9 +34,9 @@ _WINDOW_S = 300.0
 def _start_node(stack: ExitStack, fleet: ServiceFleet, *, watches: bool, has_follow: bool) -> int:
     """Start a node, and return its pid."""
     directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gossipd-bench-")))
-    settings = [f"control.socket={directory}/socket"]
+    settings = [f"control.socket={directory}/socket", f"notify.problems={str(watches).lower()}"]
     if watches:
-        settings += ["notify.problems=true", "services.s0.fallback_check=tcp://{address}"]
+        settings.append("services.s0.fallback_check=tcp://{address}")
     if watches and has_follow:
         settings.append(f"checks.upstream=follow:{directory}/upstream")
     node = stack.enter_context(run_gossipd(fleet, *settings))

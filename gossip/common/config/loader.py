@@ -614,9 +614,6 @@ def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
     if problem := check_tags_size(settings.tags, node.name):
         yield dict.fromkeys([*(TAGS_PREFIX + name for name in settings.tags), "node.name"], problem)
     yield from _find_misplaced_security(settings)
-    if settings.notify.urls and settings.notify.left_after_s >= settings.blacklist.forget_after_s:
-        problem = "expected notify.left_after_s below blacklist.forget_after_s, or its alert is never sent"
-        yield {"notify.left_after_s": problem, "blacklist.forget_after_s": problem, "notify.urls": ""}
     for name, check in settings.checks.items():
         table = as_check_table(check)
         if "run" not in table:

@@ -15,6 +15,7 @@ from gossip.core import events as ev
 from gossip.core.effects import Instant
 from gossip.core.host import DisplacedHost
 from gossip.core.membership.feed import HostFeed
+from gossip.core.membership.tombstones import has_expired
 from gossip.core.peers import Member, Tombstone
 from gossip.core.settings import LiveSettings
 from gossip.core.states import TOMBSTONES, Evidence, MemberState, find_transition
@@ -105,13 +106,13 @@ class DisplacedHosts:
         return changes
 
     def expire(self, now: Instant) -> list[ev.Event]:
-        """Forget hosts as other tombstones are: after `forget_after_s`, and beyond `max_members`."""
+        """Forget hosts as other tombstones are: when they have expired, and beyond `max_members`."""
         settings = self._settings.current
         surplus = len(self) - settings.gossip.max_members
         expired = [
             host
             for position, (host, tombstone) in enumerate(self._by_host.items())
-            if position < surplus or now.mono - tombstone.since >= settings.blacklist.forget_after_s
+            if position < surplus or has_expired(tombstone, settings, now.mono)
         ]
         return [event for host in expired for event in self.change_state(host, Evidence.EXPIRY, now)]
 

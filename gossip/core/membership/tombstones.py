@@ -33,7 +33,7 @@ from typing import Literal, get_args
 
 from gossip.core.backoff import backoff_s
 from gossip.core.peers import Tombstone
-from gossip.core.settings import LiveSettings
+from gossip.core.settings import LiveSettings, Settings
 from gossip.core.states import MemberState
 from gossip.core.wire.address import Address
 
@@ -55,6 +55,19 @@ _FIRST_RETRY_S = 3.0
 _SEED_RETRIES_PER_TICK = 15  # by the whole cluster, for `_SEED_RESTART_S` after the seed's departure
 _SEED_RESTART_S = 60.0
 _SAME_OUTAGE_S = 60.0  # members lost within this time may have been lost to the same partition
+_ALERT_S = 300.0  # for the senders' turns, and for the wait of a sender that has just started
+
+
+def has_expired(tombstone: Tombstone, settings: Settings, mono: float) -> bool:
+    """Return whether a tombstone is old enough to be forgotten.
+
+    That takes `blacklist.forget_after_s`. But the alert about a host that does not return needs the host's
+    tombstone, so a node that sends this alert keeps the tombstone until `notify.left_after_s` is well over.
+    """
+    keep_s = settings.blacklist.forget_after_s
+    if settings.notify.urls and settings.notify.left_after_s and tombstone.is_expected_back:
+        keep_s = max(keep_s, settings.notify.left_after_s + _ALERT_S)
+    return mono - tombstone.since >= keep_s
 
 
 class Tombstones:
@@ -192,7 +205,7 @@ class Tombstones:
         return self._schedule[0][0] if self._schedule else inf
 
     def find_expired(self, mono: float) -> list[Address]:
-        """Return the addresses whose tombstones are older than `forget_after_s` or beyond `max_members`.
+        """Return the addresses whose tombstones have expired, or are beyond `max_members`.
 
         Blocked addresses never expire, and do not count towards the limit. `retained` ones do not age.
         Their hosts still get traffic, so they yield to the limit only if they fill half of it.
@@ -206,8 +219,10 @@ class Tombstones:
         for tombstone in self:
             if tombstone.state is MemberState.BLOCKED:
                 continue
-            if len(old) >= surplus and mono - tombstone.since < settings.blacklist.forget_after_s:
-                break  # all further tombstones are younger
+            if len(old) >= surplus and not has_expired(tombstone, settings, mono):
+                if mono - tombstone.since < settings.blacklist.forget_after_s:
+                    break  # all further tombstones are younger
+                continue
             if (len(old) < surplus and has_many_retained) or tombstone.address not in self.retained:
                 old.append(tombstone.address)
         return old

@@ -273,9 +273,9 @@ class NodeViews:
         if reason == "timeout" and tombstone.is_hung is not None:
             fields["accepts_connections"] = tombstone.is_hung
         if fields["status"] == "left":
-            fields["expected_back"] = _is_expected_back(tombstone)
+            fields["expected_back"] = tombstone.is_expected_back
         deadline_s = self._settings.current.notify.left_after_s
-        if 0 < deadline_s <= fields["tombstone_age_s"] and _is_expected_back(tombstone):
+        if 0 < deadline_s <= fields["tombstone_age_s"] and tombstone.is_expected_back:
             fields["absent"] = True
         # A banned member may never have had a valid record.
         named = tombstone.record or tombstone.certification.binding
@@ -309,7 +309,7 @@ class NodeViews:
         A member is not expected if it was drained, its leave was final, or it has a successor.
         """
         for tombstone in list(self._membership.hosts.iter_latest_tombstones()):
-            if _is_expected_back(tombstone):
+            if tombstone.is_expected_back:
                 yield self._build_tombstone_view(tombstone, now)
 
     def out_of_service(self, now: Instant) -> OutOfService:
@@ -365,13 +365,6 @@ def _build_view(entry: Entry, now: Instant, since: float, **fields: Any) -> Memb
     view = MemberView(str(address), state, timestamp, age_s, **fields)
     view.__dict__["entry"] = entry  # prime the cache, to save parsing the address again
     return view
-
-
-def _is_expected_back(tombstone: Tombstone) -> bool:
-    if tombstone.state is not MemberState.LEFT or not tombstone.is_vacant or tombstone.is_final:
-        return False
-    health = tombstone.record.actual_health if tombstone.record else None
-    return health is None or health.drained is None
 
 
 def _is_in_service(record: Record | None) -> bool:

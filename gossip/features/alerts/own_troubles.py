@@ -17,10 +17,10 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.problem_names import AnnouncedKind, name_problem
 from gossip.server.api import Problem, RunningNode
-from gossip.server.directory import Directory, Index
 
 if TYPE_CHECKING:
     from gossip.common.presentation.service_report import ServiceReport
+    from gossip.server.directory import Directory
     from gossip.server.net.tls.policy import TlsPolicy
 
 _AFTER_S: Final[Mapping[AnnouncedKind, float]] = {
@@ -34,7 +34,7 @@ _AFTER_S: Final[Mapping[AnnouncedKind, float]] = {
     "log_loss": 600.0,
     "reload_refused": 600.0,  # whoever ran the reload has seen the error
 }
-_BOOT_S: Final = 180.0  # for a service that has had no healthy instance yet, as when a whole site boots
+_BOOT_S: Final = 180.0  # for a service whose hosts may still be starting
 _REHEARSAL_S: Final = 10.0
 _LISTING_S: Final = 45.0  # the check lists a host 10 s after its leave, and a poll may come 30 s later
 _ROUNDING_S: Final = 2.0  # the start of a problem is in whole seconds
@@ -117,9 +117,15 @@ class TroubleFinder:
 
     def _list_service_hosts(self, service: str) -> set[HostId]:
         """Return the current and former members that a service selects."""
+        current, former = self._read_service_hosts(service)
+        return {view.host_id for view in (*current, *former)}
+
+    def _read_service_hosts(self, service: str) -> tuple[Sequence[MemberView], Sequence[MemberView]]:
+        """Return the hosts that have an instance of a service, and the former members that had one."""
+        from gossip.server.directory import Index  # most nodes have no service
+
         directory = self._node.directory
-        topics = ((Index.SERVICE, service), (Index.FORMER, service))
-        return {view.host_id for topic in topics for view in directory.list_hosts(topic)}
+        return directory.list_hosts((Index.SERVICE, service)), directory.list_hosts((Index.FORMER, service))
 
     def may_find_troubles(self, problems: Sequence[Problem]) -> bool:
         """Return whether the node's own `problems`, or a change of a host, call for a search."""
@@ -237,9 +243,8 @@ class TroubleFinder:
             for kind in ("service_unhealthy", "service_fallback"):
                 yield Trouble(name_problem(kind, service.name), "", inf, _UNREPAIRED)
             yield Trouble(name_problem("fallback_broken", service.name), "", inf, _UNREPAIRED, _REHEARSAL_S)
-            if not (_is_bridging_startup(report) or self._is_drained(service)):
-                after_s = _AFTER_S["service_unhealthy"] if service.name in self._has_served else _BOOT_S
-                yield Trouble(name_problem("service_unhealthy", service.name), report.summary, after_s)
+            if not self._is_drained(service):
+                yield from self._judge_empty_service(report)
         # The death of a node has had its alert.
         left = {
             each.member: each.name for each in report.instances if each.is_fallback and each.health == "left"
@@ -254,11 +259,22 @@ class TroubleFinder:
                 host=Address.parse(member),
             )
 
+    def _judge_empty_service(self, report: ServiceReport) -> Iterator[Trouble]:
+        """Yield the troubles of a service without a healthy instance, whatever discovery still lists.
+
+        The short delay does not run while an instance is starting, as after a deploy, nor before the service
+        has had a healthy instance, as when a whole site boots. The long delay always runs, because a host in
+        a crash loop is starting again and again.
+        """
+        name = name_problem("service_unhealthy", report.name)
+        is_starting = any(each.health == "starting" for each in report.instances)
+        if report.name in self._has_served and not is_starting:
+            yield Trouble(name, report.summary, _AFTER_S["service_unhealthy"])
+        yield Trouble(name, report.summary, _BOOT_S, part="boot")
+
     def _is_drained(self, service: Service) -> bool:
         """Return whether all hosts of a service are drained, running or not, except those gone for good."""
-        directory = self._node.directory
-        current = directory.list_hosts((Index.SERVICE, service.name))
-        former = directory.list_hosts((Index.FORMER, service.name))
+        current, former = self._read_service_hosts(service.name)
         if not any(view.drained is not None for view in (*current, *former)):
             return False
         if any(view.drained is None for view in current):
@@ -268,10 +284,3 @@ class TroubleFinder:
 
 def _name_further_host(service: str, host: MemberView) -> str:
     return name_problem("service_fallback", f"{service} on {host.name or host.address}")
-
-
-def _is_bridging_startup(report: ServiceReport) -> bool:
-    """Return whether failing open bridges a host's start-up, which must cause no alert."""
-    listed = {each.health for each in report.instances if each.is_listed}
-    has_starting = any(each.health == "starting" for each in report.instances)
-    return has_starting and bool(listed) and listed <= {"starting", "drained"}

@@ -57,17 +57,6 @@ def check_alerts(
     yield from check_receivers(settings.notify.urls, failing)
 
 
-def report_notify_problems(settings: Settings) -> Iterator[Finding]:
-    """Say whether `notify.problems` is on, if the node has receivers. Both values are valid."""
-    if not settings.notify.urls:
-        return
-    if settings.notify.problems:
-        found = "notify.problems is on: lasting problems of this node cause alerts"
-    else:
-        found = "notify.problems is off; set it on every node for alerts about problems such as a full disk"
-    yield Finding("ok", "alerts", found)
-
-
 def check_receivers(urls: Sequence[str], failing: Mapping[str, str]) -> Iterator[Finding]:
     """Report the receivers that this host cannot connect to, except those already known to be `failing`.
 

@@ -61,7 +61,6 @@ from gossip.ops.doctor.checks_and_alerts import (
     check_receivers,
     check_redirects,
     confirm_checks_pass,
-    report_notify_problems,
 )
 from gossip.ops.doctor.collectors import check_collectors
 from gossip.ops.doctor.fallback_checks import (
@@ -449,7 +448,6 @@ def _run_tests(
     else:
         yield from check_receivers(settings.notify.urls, {})
         yield from check_collectors(settings.log)
-    yield from report_notify_problems(settings)
     yield from _check_disk(settings, is_service=layout.SETTINGS_FILE in sources.files)
     yield from _check_descriptor_limit(settings, running)
 

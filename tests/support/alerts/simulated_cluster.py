@@ -38,8 +38,8 @@ _CHAT = "exec:true"
 class AlertingCluster:
     """Nodes named m1, m2 and so on, in racks of four. `posts` lists the alerts received, with their times.
 
-    `left_after_s` gives that setting by node number. A receiver whose URL is in `refusing` gets no alert.
-    One in `mute` hangs up without a response. `received` lists the kinds of alerts by URL.
+    `left_after_s` gives that setting by node number; the others have 0. A receiver whose URL is in `refusing`
+    gets no alert. One in `mute` hangs up without a response. `received` lists the kinds of alerts by URL.
     """
 
     def __init__(

@@ -38,7 +38,6 @@ def test_an_expiring_certificate_causes_an_alert_and_nothing_else(spawn, tmp_pat
     tls = tls_options(tmp_path / "web", not_before=now - timedelta(85), not_after=now + timedelta(5))
     web = spawn(Node, second, "--name", "web", "--join", sender.address, *tls, *LONG_TIMEOUTS)
     sender.wait_event("member_added")
-    web.ask("set notify.problems true")
     (alert,) = sender.wait_event("people_told")
     assert text in alert["text"]
     assert all(row["usable"] for row in json.loads(sender.ask("members --json")[0]))
@@ -101,7 +100,6 @@ def test_a_root_that_is_only_in_the_ca_file_causes_an_alert(spawn, tmp_path, ver
     sender = spawn(version, first, *settings(notify__urls="exec:true"), *tls, *LONG_TIMEOUTS)
     web = spawn(Node, second, "--name", "web", "--join", sender.address, *tls, *LONG_TIMEOUTS)
     sender.wait_event("member_added")
-    web.ask("set notify.problems true")
     (alert,) = sender.wait_event("people_told")
     assert text in alert["text"]
     (warning,) = (line for line in web.ask("status") if "expire" in line)

@@ -66,23 +66,6 @@ def test_passing_checks_without_any_sender_of_alerts_get_a_note(
     assert "checks.web: && is passed to the program as text" in report
 
 
-@pytest.mark.parametrize(
-    ("options", "lines"),
-    [
-        ({}, []),
-        ({"notify__urls": "exec:true"}, ["notify.problems is off"]),
-        ({"notify__urls": "exec:true", "notify__problems": "true"}, ["notify.problems is on"]),
-    ],
-)
-def test_a_node_with_receivers_learns_of_notify_problems_without_a_warning(spawn, capsys, options, lines):
-    node = spawn(Node, *free_ports(1), *settings(**options))
-    node.wait_event("control_opened")
-    assert main(["doctor", node.address, "--json"]) == 0
-    findings = [each for each in json.loads(capsys.readouterr().out)["findings"] if each["about"] == "alerts"]
-    for finding, line in zip(findings, lines, strict=True):
-        assert finding["verdict"] == "ok" and finding["found"].startswith(line)
-
-
 def test_doctor_names_the_servers_that_the_balancer_cannot_reach(spawn, capsys):
     first, open_port, closed, *ports = free_ports(6)
     shop = settings(services__shop="{port_tag='http', fallback_check='tcp://{address}'}")

@@ -479,7 +479,6 @@ def test_the_setting_ends_an_announcement_which_changes_no_answer(site):
         site.problems = [own_problems.describe_internal_error(None, "crashed")]
         assert site.after(60) == ["internal_error"]
         assert ask() == before
-    configure(site.lb, "notify.problems=true")
     open_problem_announcer(site.lb.daemon, site.lb.daemon.config.current)
     assert site.lb.daemon.member(site.lb.address).problems
     configure(site.lb, "notify.problems=false")
@@ -490,7 +489,6 @@ def test_a_round_notices_a_problem_and_an_empty_service(site, monkeypatch):
     monkeypatch.setattr(announcer, "monotonic", lambda: 1000 * time.monotonic())
     monkeypatch.setattr(announcer, "_POLL_S", 1e9)
     web = site.start_web()
-    configure(site.lb, "notify.problems=true")
     open_problem_announcer(site.lb.daemon, site.lb.daemon.config.current)
 
     def wait_for(*names):
@@ -505,19 +503,43 @@ def test_a_round_notices_a_problem_and_an_empty_service(site, monkeypatch):
     site.lb.daemon.features.close()
 
 
-@pytest.mark.parametrize(("is_restart", "announced"), [(True, []), (False, [EMPTY])])
-def test_a_service_that_fails_open_to_starting_hosts_is_announced_only_later(site, is_restart, announced):
+@pytest.mark.parametrize("is_restart", [True, False])
+def test_a_service_whose_only_host_is_starting_is_announced_once_the_start_fails(site, is_restart):
     web = site.start_web()
     assert site.after(1) == []
     web.daemon.set_starting_checks({"app": "HTTP 404"}, is_restart=is_restart)
     site.wait_for("web", "starting")
-    assert site.after(50) == announced
+    assert site.after(60) == []
     web.daemon.set_check_result("app", "HTTP 404")
     site.wait_for("web", "unhealthy")
     assert site.after(21) == [EMPTY]
 
 
-def test_a_drained_host_that_stands_in_for_a_starting_one_is_no_problem(site):
+def test_a_host_that_starts_again_and_again_does_not_hide_an_empty_service(site):
+    web = site.start_web()
+    assert site.after(1) == []
+    for _ in range(3):
+        web.daemon.set_check_result("app", None)  # a restart forgets the result; the announcer does not look
+        web.daemon.set_starting_checks({"app": "HTTP 404"}, is_restart=False)
+        site.wait_for("web", "starting")
+        assert site.after(49) == []
+        web.daemon.set_check_result("app", "HTTP 404")
+        site.wait_for("web", "unhealthy")
+        assert site.after(10) == []
+    assert site.after(3) == [EMPTY]
+
+
+def test_a_service_is_announced_while_discovery_still_lists_a_host(site):
+    configure(site.lb, "services.shop.fail_open=true")
+    web = site.start_web()
+    assert site.after(1) == []
+    web.daemon.set_check_result("app", "HTTP 500")
+    site.wait_for("web", "unhealthy")
+    assert report_services(site.lb.daemon)[0].listed == 1
+    assert site.after(20) == [EMPTY]
+
+
+def test_a_starting_host_beside_a_drained_one_is_no_problem(site):
     web = site.start_web()
     site.start_web("spare", 81).daemon.drain("")
     assert site.after(1) == []

@@ -38,16 +38,10 @@ def test_settings_must_agree_with_the_installed_pass(tmp_path):
     assert install(tmp_path, f"tls.secret={layout.SECRET_FILE}", "tags.zone=eu").tags == {"zone": "eu"}
 
 
-def test_only_a_new_installation_alerts_about_hosts_that_do_not_return(tmp_path):
-    assert install(tmp_path).notify.left_after_s == 600
-    (tmp_path / layout.SETTINGS_FILE[1:]).write_text("")
-    assert install(tmp_path).notify.left_after_s == 0
-
-
-def test_only_a_new_installation_alerts_about_its_problems(tmp_path):
-    assert install(tmp_path).notify.problems
-    (tmp_path / layout.SETTINGS_FILE[1:]).write_text("")
-    assert not install(tmp_path).notify.problems
+def test_an_installation_alerts_by_the_defaults_and_does_not_write_them(tmp_path):
+    notify = install(tmp_path).notify
+    assert (notify.left_after_s, notify.problems) == (600, True)
+    assert "left_after_s" not in (tmp_path / layout.SETTINGS_FILE[1:]).read_text()
 
 
 def test_a_new_file_names_the_data_directory_of_the_unit(tmp_path):

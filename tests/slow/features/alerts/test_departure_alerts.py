@@ -41,7 +41,7 @@ def test_one_alert_and_one_all_clear_whichever_nodes_have_the_setting(monkeypatc
     assert (alerts(site), absent(site)) == ([LEFT, "m2 is back after 2 minutes."], [])
 
 
-def test_the_alert_is_off_by_default(monkeypatch):
+def test_a_deadline_of_zero_turns_the_alert_off(monkeypatch):
     site = AlertingCluster(monkeypatch, 3)
     site.stop(2)
     site.wait(120)

@@ -160,8 +160,6 @@ def test_empty_host_gets_everything_a_service_needs(
         'tls.secret = "/etc/gossipd/cluster.secret"',
         'http.listen = ":5101"',
         'log.leave_out = ["pull_finished"]',
-        "notify.left_after_s = 600.0",
-        "notify.problems = true",
         'log.level = "debug"',
     }
     kept = machine / "etc" / "gossipd" / "cluster.secret"

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from gossip.common.config.lint import find_setting_warnings
-from gossip.common.config.loader import ConfigError, load_settings
+from gossip.common.config.loader import load_settings
 from gossip.common.config.shell_operators import (
     find_shell_operator_warning,
     find_shell_operator_warning_in_words,
@@ -95,10 +95,3 @@ def test_in_a_split_command_only_whole_words_are_operators():
     assert warning.endswith("""sh -c "echo 'a b' && make >/dev/null\"""")
     assert find_shell_operator_warning_in_words(["sh", "-c", "a && b"]) == ""
     assert find_shell_operator_warning_in_words(["find", "-exec", "true", "{}", ";"]) == ""
-
-
-def test_a_deadline_beyond_the_life_of_a_tombstone_is_refused_if_there_are_receivers():
-    sets = ("notify.left_after_s=600", "blacklist.forget_after_s=300")
-    assert warnings_for(*sets) == []
-    with pytest.raises(ConfigError, match="its alert is never sent"):
-        warnings_for(*sets, "notify.urls=exec:true")
