@@ -62,7 +62,7 @@ def has_expired(tombstone: Tombstone, settings: Settings, mono: float) -> bool:
     """Return whether a tombstone is old enough to be forgotten.
 
     That takes `blacklist.forget_after_s`. But the alert about a host that does not return needs the host's
-    tombstone, so a node that sends this alert keeps the tombstone until `notify.left_after_s` is well over.
+    tombstone, so a node that sends this alert keeps the tombstone until after `notify.left_after_s`.
     """
     keep_s = settings.blacklist.forget_after_s
     if settings.notify.urls and settings.notify.left_after_s and tombstone.is_expected_back:

@@ -33,8 +33,8 @@ _CREDENTIAL_HEADER: Final = re.compile(
 def find_destination(receiver: str) -> str:
     """Return the same text for valid receivers that reach the same people. It may contain a secret."""
     if receiver.startswith("exec:"):
-        words = re.sub("['\"]", "", receiver.removeprefix("exec:")).split()
-        return "exec:" + _COMMAND_PASSWORD.sub(r"\1\2", " ".join(words))
+        arguments = re.sub("['\"]", "", receiver.removeprefix("exec:")).split()
+        return "exec:" + _COMMAND_PASSWORD.sub(r"\1\2", " ".join(arguments))
     url = urlsplit(receiver)
     host = (url.hostname or "").rstrip(".")
     port = "" if url.port in _DEFAULT_PORTS else f":{url.port}"
