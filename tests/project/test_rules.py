@@ -81,7 +81,7 @@ FOUNDATION = {
     "rate_limit": "bounded_dict",
     "sink_schemes": "",
     "redaction": "text sink_schemes",
-    "wire": "text redaction",
+    "wire": "text",
     "settings": "",
     "host": "wire",
     "events": "wire settings",

@@ -134,8 +134,10 @@ def test_a_host_that_does_not_boot_after_a_power_cut_causes_an_alert(spawn, tmp_
         chat.wait()
 
 
-def test_mixed_versions_send_one_failure_alert_and_one_recovery_alert(spawn: Spawn, tmp_path: Path) -> None:
-    assert alerts_of_an_outage(spawn, tmp_path, PREVIOUS, *free_ports(5)) == ["lost", "back"]
+def test_each_version_of_a_mixed_cluster_sends_its_alerts_once(spawn: Spawn, tmp_path: Path) -> None:
+    """The fingerprints of 0.16.0 do not show the channel, so no later version can rely on its alerts."""
+    kinds = alerts_of_an_outage(spawn, tmp_path, PREVIOUS, *free_ports(5))
+    assert kinds == ["lost", "lost", "back", "back"]
 
 
 def alerts_of_an_outage(
@@ -152,11 +154,11 @@ def alerts_of_an_outage(
         ]
         wait_until(lambda: all(len(json.loads(node.ask("members --json")[0])) == 4 for node in nodes), "all")
         nodes[3].kill()
-        wait_until(lambda: messages(home), lambda: nodes[0].log()[-3000:])
+        wait_until(lambda: len(messages(home)) >= 2, lambda: nodes[0].log()[-3000:])
         spawn(released, ports[3], "--join", f"{HOST}:{ports[0]}", "--name", "web-3", *more)
-        wait_until(lambda: len(messages(home)) > 1, lambda: nodes[0].log()[-3000:])
+        wait_until(lambda: len(messages(home)) >= 4, lambda: nodes[0].log()[-3000:])
         # Counted in the text, because the events of a released version need not match today's schema.
-        wait_until(lambda: sum(node.log().count('"people_told"') for node in nodes[:3]) == 2, "the logs")
+        wait_until(lambda: sum(node.log().count('"people_told"') for node in nodes[:3]) == 4, "the logs")
         return [sent["event"] for sent in messages(home)]
     finally:
         chat.kill()
