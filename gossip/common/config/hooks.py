@@ -50,15 +50,11 @@ def split_hooks(text: str) -> list[str]:
     return [hook.strip() for hook in hooks if hook.strip()]
 
 
-def split_event_filter(text: str) -> tuple[tuple[str, ...], str]:
-    """Return the events that a hook names, which are not validated, and its command line."""
-    found = _EVENT_FILTER.match(text)
-    return (tuple(found[1].split(",")), text[found.end() :]) if found else ((), text)
-
-
 def parse_hook(text: str) -> Hook:
     """Parse `[EVENT[:NAME][,EVENT]=]PROGRAM [ARGUMENTS]`. Raises ValueError."""
-    events, command = split_event_filter(text)
+    found = _EVENT_FILTER.match(text)
+    events = tuple(found[1].split(",")) if found else ()
+    command = text[found.end() :] if found else text
     for event in events:
         kind, _, name = event.partition(":")
         if event not in (*_UNNAMED_EVENTS, *_NAMED_EVENTS, "*") and not (kind in _NAMED_EVENTS and name):

@@ -8,10 +8,8 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from gossip.common.config.checks import find_overflow_warning, find_scope_warnings, parse_check
-from gossip.common.config.hooks import split_event_filter
+from gossip.common.config.checks import find_overflow_warning, find_scope_warnings
 from gossip.common.config.loader import SETTINGS, ConfigError, get_setting_value, validate_setting
-from gossip.common.config.shell_operators import find_shell_operator_warning
 from gossip.common.config.sinks import find_misplaced_options
 from gossip.common.util.disk import DiskHungError, call_disk
 from gossip.common.util.formatting import abbreviate, format_value
@@ -19,8 +17,7 @@ from gossip.common.util.manifest import omits_edits, omits_security
 from gossip.common.util.program import SHIPPED_DIR
 from gossip.common.util.typos import did_you_mean, find_quote_typo, find_tag_typo
 from gossip.core.redaction import redact_command
-from gossip.core.settings import Settings, resolve_checks
-from gossip.core.text import printable
+from gossip.core.settings import Settings
 
 # The one-word names of settings that are unlikely keys in each table. Others, such as `domain` and `level`,
 # are ordinary keys. So are `cluster` and `name` in a log line.
@@ -32,7 +29,7 @@ _UNLIKELY_KEYS_BY_TABLE = {
 
 
 def find_setting_warnings(settings: Settings, *, is_typed: bool = True) -> Iterator[str]:
-    """Yield a warning for each likely mistake: a typo, a misleading command, or an unreachable deadline.
+    """Yield a warning for each likely mistake: a typo, or a setting that cannot work as written.
 
     `is_typed` is false for the arguments of a Python program. These have no shell or TOML syntax to get
     wrong, so a value such as `/items?page=1&size=50` is meant as it is.
@@ -42,7 +39,6 @@ def find_setting_warnings(settings: Settings, *, is_typed: bool = True) -> Itera
     yield from find_scope_warnings(settings)
     if overflow := find_overflow_warning(settings):
         yield overflow
-    yield from _find_command_warnings(settings)
     yield from find_misplaced_options(settings.log.sinks)
     if settings.log.sinks:  # a plain node need not load the table
         from gossip.common.config.log_endpoints import find_unsuitable_endpoints
@@ -87,22 +83,6 @@ def _find_typos(settings: Settings) -> Iterator[str]:
     for text in settings.hooks.run:
         if typo := find_quote_typo(text):
             yield f"hooks.run = {format_value(redact_command(text))}: {typo}"
-
-
-def _find_command_warnings(settings: Settings) -> Iterator[str]:
-    """Yield a warning for each health check, hook and receiver whose command needs a shell."""
-    for name, check in resolve_checks(settings.checks, settings.health).items():
-        is_program = parse_check(check.run).kind == "exec"
-        if is_program and (warning := find_shell_operator_warning(check.run.partition(":")[2], "exec:")):
-            yield f"checks.{abbreviate(name)}: {warning}"
-    for number, text in enumerate(settings.hooks.run, 1):
-        _, command = split_event_filter(text)
-        if warning := find_shell_operator_warning(command, printable(text.removesuffix(command))):
-            yield f"hooks.run, item {number}: {warning}"
-    for number, text in enumerate(settings.notify.urls, 1):
-        kind, _, command = text.partition(":")
-        if kind == "exec" and (warning := find_shell_operator_warning(command, "exec:")):
-            yield f"notify.urls, item {number}: {warning}"
 
 
 def _find_misplaced_settings(table: str, entries: Mapping[str, str], settings: Settings) -> Iterator[str]:

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import ipaddress
 import re
-import shlex
 from collections.abc import Collection
 from typing import Final
 from urllib.parse import SplitResult, quote, urlsplit
 
 from gossip.common.config.hostnames import to_ascii_hostname
+from gossip.common.config.shell_operators import split_command
 from gossip.common.util.paths import expand_path, to_filesystem_text
 
 _IPV6: Final = re.compile(r"\[([^%]*)(%.*)?\](?::.*)?")
@@ -82,12 +82,9 @@ def _parse_port(parts: SplitResult) -> int | None:
 def parse_command_line(text: str, expected: str) -> tuple[str, ...]:
     """Split a command line with shell quoting, and expand `~` in the program's path.
 
-    Raises ValueError for unbalanced quotes, or with the message `expected` if there is no program.
+    Raises ValueError as `split_command` does, or with the message `expected` if there is no program.
     """
-    try:
-        words = shlex.split(text)
-    except ValueError as error:  # a quote is missing
-        raise ValueError(f"{error} in the program's arguments".lower()) from None
+    words = split_command(text)
     if not words or not words[0] or "\0" in text:
         raise ValueError(expected)
     if re.match(r"\w+=", words[0]):  # errors about a missing program would show the value

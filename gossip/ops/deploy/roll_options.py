@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Sequence
 from typing import Any, Final
 
-from gossip.common.config.shell_operators import find_shell_operator_warning_in_words
+from gossip.common.config.shell_operators import check_split_command
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.usage.selector import SelectorError, parse_selector
 from gossip.ops.deploy.member_list import add_node_arguments
@@ -101,8 +101,11 @@ def parse_arguments(parser: CommandLineParser, argv: Sequence[str]) -> argparse.
             f"--timeout-s must be above 0 and at most {_DAY_S} seconds, found {args.timeout_s:g}; "
             "omit it for no limit"
         )
-    if len(args.command) > 1 and (warning := find_shell_operator_warning_in_words(args.command, "-- ")):
-        parser.warn(warning)
+    if len(args.command) > 1:
+        try:
+            check_split_command(args.command)
+        except ValueError as error:
+            parser.error(f"after --: {error}")
     args.line = args.command[0] if len(args.command) == 1 else shlex.join(args.command)
     return args
 

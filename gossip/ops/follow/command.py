@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import argparse
 import os
-import shlex
 import shutil
 import signal
 import sys
@@ -25,7 +24,7 @@ from pathlib import Path
 from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any
 
-from gossip.common.config.shell_operators import find_shell_operator_warning
+from gossip.common.config.shell_operators import split_command
 from gossip.common.control.client import ControlClient, open_client, require_subscription
 from gossip.common.control.finder import NodeFinder
 from gossip.common.control.members import find_view_lifetime_s
@@ -191,13 +190,11 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
 def _parse_command(parser: CommandLineParser, option: str, text: str) -> list[str]:
     """Split the command line given for `option`, and require that its program exists."""
     try:
-        words = shlex.split(text)
+        words = split_command(text, is_public=True)
     except ValueError as error:
         parser.error(f"argument {option}: {error}")
     if words and shutil.which(words[0]) is None:
         parser.error(f"argument {option}: program not found: {words[0]}")
-    if warning := find_shell_operator_warning(text, is_public=True):
-        parser.warn(f"{option}: {warning}")
     return words
 
 

@@ -58,12 +58,12 @@ def test_the_receivers_of_a_planned_node_are_tried(capsys: pytest.CaptureFixture
 def test_passing_checks_without_any_sender_of_alerts_get_a_note(
     spawn: Spawn, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    node: Node = spawn(Node, *free_ports(1), *settings(checks__web="exec:true && true"))
+    node: Node = spawn(Node, *free_ports(1), *settings(checks__web="{run='exec:true', affects=['htpp']}"))
     node.ask("checks")
     assert main(["doctor", node.address]) == 0
     report = capsys.readouterr().out
     assert "1 check passes" in report and "no member has notify.urls" in report
-    assert "checks.web: && is passed to the program as text" in report
+    assert 'checks.web.affects: "htpp" is not in [tags]' in report
 
 
 @pytest.mark.parametrize(

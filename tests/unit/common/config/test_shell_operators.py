@@ -1,20 +1,32 @@
-"""The warning about shell operators in commands that run without a shell."""
+"""The refusal of shell syntax in commands that run without a shell."""
 
 import shlex
 import subprocess
+from functools import partial
 
 import pytest
 
 from gossip.common.config.lint import find_setting_warnings
 from gossip.common.config.loader import ConfigError, load_settings
-from gossip.common.config.shell_operators import (
-    find_shell_operator_warning,
-    find_shell_operator_warning_in_words,
-)
+from gossip.common.config.shell_operators import check_split_command, split_command
+from gossip.ops.deploy import roll_options
+from gossip.ops.follow import command as follow_command
 
 
 def warnings_for(*assignments):
     return list(find_setting_warnings(load_settings("/dev/null", assignments)))
+
+
+def refusal_of(command):
+    with pytest.raises(ValueError, match="needs a shell") as refused:
+        split_command(command, is_public=True)
+    return str(refused.value)
+
+
+def error_for(assignment):
+    with pytest.raises(ConfigError) as refused:
+        load_settings("/dev/null", [assignment])
+    return str(refused.value)
 
 
 @pytest.mark.parametrize(
@@ -36,11 +48,34 @@ def warnings_for(*assignments):
     ],
 )
 def test_the_suggested_form_does_what_was_meant(command, operator, output):
-    warning = find_shell_operator_warning(command, is_public=True)
-    assert warning.startswith(f"{operator} is passed")
-    suggested = warning.partition("write: ")[2]
-    assert find_shell_operator_warning(suggested) == ""
-    assert subprocess.run(shlex.split(suggested), capture_output=True, text=True).stdout == output
+    error = refusal_of(command)
+    assert error.startswith(f"{operator} needs")
+    suggested = split_command(error.partition("command as: ")[2])
+    assert subprocess.run(suggested, capture_output=True, text=True).stdout == output
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "ps aux|grep shop",
+        "pgrep shop | wc -l",
+        "curl http://h/?a=1&&b",
+        "curl http://h/;b",
+        "curl http://$HOST/",
+        "mysqladmin -p$PASSWORD ping",
+        'test -n "$(pgrep shop)"',
+        'logger "host $GOSSIPD_MEMBER_NAME failed"',
+        "test ! -e ~/maintenance",
+        "test ! -e /var/spool/shop/*.failed",
+        "disk-ok\nshop-ok",
+        "\n  /bin/disk-ok --all\n  /bin/shop-ok\n",
+        "sh -c a; b",
+        "find . -exec a {} ; ; b",
+        "systemctl is-active ssh && b",
+    ],
+)
+def test_other_commands_that_would_not_do_what_they_say_are_refused(command):
+    assert "sh -c " in refusal_of(command)
 
 
 @pytest.mark.parametrize(
@@ -48,27 +83,45 @@ def test_the_suggested_form_does_what_was_meant(command, operator, output):
     [
         "sh -c 'a && b'",
         'sh -c "a \\" | b"',
+        'bash -ec "$CHECK && b"',
+        "sh -c ${CHECK}",
         "grep -E 'a|b' \"it's; fine\"",
         r"find . -exec true {} \;",
+        "find /x -name *.pid -exec true {} ;",
         "curl http://h/?a=1&b=2",
+        "curl http://h/?verbose&$top=5&full",
+        "curl http://h/odata/$metadata;v=1",
+        "curl -d a=1&b=2 http://h/",
+        "pgrep -f nginx|apache2",
+        "cut -d ; -f 1 /etc/x",
+        "ssh -i ~/key db-1 pg_isready && test -e $HOME/up",
+        "${HOME}/bin/check pa$word #ops",
+        'awk "{exit $NF}" /etc/x',
+        "check_http -H a\n  /health\n-w 5",
+        "sh -c 'a\nb'",
     ],
 )
-def test_quoted_operators_cause_no_warning(command):
-    assert find_shell_operator_warning(command) == ""
+def test_a_command_that_works_without_a_shell_is_accepted(command):
+    assert split_command(command) == shlex.split(command)
+
+
+def test_a_backslash_continues_a_line():
+    assert split_command("a -x \\\nb 'c\\\n'") == ["a", "-x", "b", "c\\\n"]
 
 
 @pytest.mark.parametrize(
-    ("assignment", "where", "form"),
+    ("assignment", "key"),
     [
-        ("checks.db=exec:a | b", "checks.db", "exec:sh -c 'YOUR COMMAND'"),
-        ("checks.db.run=EXEC:a | b", "checks.db", "exec:sh -c 'YOUR COMMAND'"),
-        ("hooks.run=true,user,query:x=a | b", "hooks.run, item 2", "user,query:x=sh -c 'YOUR COMMAND'"),
-        ("notify.urls=exec:cat >> /x", "notify.urls, item 1", "exec:sh -c 'YOUR COMMAND'"),
+        ("checks.db=exec:mysql -phunter2 | b", "checks.db"),
+        ("checks.db.run=EXEC:redis-cli -a hunter2 ping | grep PONG", "checks.db"),
+        ("checks.db={run='exec:a hunter2 && b'}", "checks.db"),
+        ("hooks.run=true,user,query:x=curl https://me:hunter2@h/ && b", "hooks.run"),
+        ("notify.urls=exec:curl https://ntfy.sh/hunter2 > /dev/null", "notify.urls"),
     ],
 )
-def test_every_setting_that_names_a_program_is_checked(assignment, where, form):
-    (warning,) = warnings_for(assignment)
-    assert warning.startswith(f"{where}: ") and warning.endswith(f"write: {form}")
+def test_every_setting_refuses_such_a_command_without_repeating_it(assignment, key):
+    error = error_for(assignment)
+    assert key in error and "sh -c 'YOUR COMMAND'" in error and "hunter2" not in error
 
 
 def test_urls_are_not_commands():
@@ -76,25 +129,27 @@ def test_urls_are_not_commands():
 
 
 @pytest.mark.parametrize(
-    "assignment",
+    ("parse", "arguments"),
     [
-        "checks.db=exec:mysql -phunter2 | b",
-        "checks.db=exec:redis-cli -a hunter2 ping | grep PONG",
-        "hooks.run=curl https://me:hunter2@h/ && b",
-        "hooks.run=a --token hunter2 && b",
-        "notify.urls=exec:curl https://ntfy.sh/hunter2 > /dev/null",
+        (follow_command._parse_arguments, ["--template=x", "--output=x", "--exec=true && false"]),
+        (follow_command._parse_arguments, ["--template=x", "--output=x", "--validate=true && false"]),
+        (
+            partial(roll_options.parse_arguments, roll_options.build_parser()),
+            ["role=web", "--", "true", "&&", "false"],
+        ),
     ],
 )
-def test_a_command_with_a_secret_is_not_repeated(assignment):
-    (warning,) = warnings_for(assignment)
-    assert "hunter2" not in warning and warning.endswith("sh -c 'YOUR COMMAND'")
+def test_every_option_refuses_such_a_command(parse, arguments, capsys):
+    with pytest.raises(SystemExit):
+        parse(arguments)
+    assert "sh -c 'true && false'" in capsys.readouterr().err
 
 
 def test_in_a_split_command_only_whole_words_are_operators():
-    warning = find_shell_operator_warning_in_words(["echo", "a b", "&&", "make", ">/dev/null"])
-    assert warning.endswith("""sh -c "echo 'a b' && make >/dev/null\"""")
-    assert find_shell_operator_warning_in_words(["sh", "-c", "a && b"]) == ""
-    assert find_shell_operator_warning_in_words(["find", "-exec", "true", "{}", ";"]) == ""
+    with pytest.raises(ValueError, match=r"""sh -c "echo 'a b' && make >/dev/null"$"""):
+        check_split_command(["echo", "a b", "&&", "make", ">/dev/null"])
+    check_split_command(["sh", "-c", "a && b"])
+    check_split_command(["find", "-exec", "true", "{}", ";"])
 
 
 def test_a_deadline_beyond_the_life_of_a_tombstone_is_refused_if_there_are_receivers():
