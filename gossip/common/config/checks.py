@@ -15,9 +15,14 @@ from gossip.common.config.hostnames import to_ascii_hostname
 from gossip.common.config.urls import parse_command_line, parse_url
 from gossip.common.util.formatting import abbreviate, format_value
 from gossip.core.settings import Settings, resolve_checks
-from gossip.core.views.selection import is_tag_in_scope
 from gossip.core.wire.address import Address, parse_port
-from gossip.core.wire.health_tags import OTHER_CHECKS, FailingCheck, build_health_failure, parse_health_tags
+from gossip.core.wire.health_tags import (
+    OTHER_CHECKS,
+    FailingCheck,
+    build_health_failure,
+    find_unmatched_items,
+    parse_health_tags,
+)
 from gossip.core.wire.record import MAX_TAGS_BYTES, add_metadata, check_health_room, fingerprint_receivers
 
 _CHECK_EXPECTED: Final = (
@@ -158,16 +163,17 @@ def _parse_headers(texts: Sequence[str], *, has_credentials: bool) -> tuple[tupl
 
 
 def find_scope_warnings(settings: Settings) -> Iterator[str]:
-    """Yield a warning for each item of an `affects` list that matches no tag, and so has no effect."""
-    # The certificate is not loaded here, so its binding is unknown.
-    if_bound = "" if settings.tls.mode == "off" else ", or repeat the tag there if this node's pass binds it"
+    """Yield a warning for each item of an `affects` list that widens its check to the whole host.
+
+    This is no error, because the tag may come from the node's certificate, or be set at run time.
+    """
     for name, check in resolve_checks(settings.checks, settings.health).items():
-        for item in check.affects or ():
-            if not any(is_tag_in_scope(tag, value, [item]) for tag, value in settings.tags.items()):
-                yield (
-                    f"checks.{abbreviate(name)}.affects: {format_value(item)} is not in [tags], so a failure "
-                    f"would not stop any traffic for it; name a port tag, or a tag as KEY=VALUE{if_bound}"
-                )
+        for item in find_unmatched_items(check.affects or (), settings.tags.items()):
+            yield (
+                f"checks.{abbreviate(name)}.affects: {format_value(item)} is not in [tags], so a failure "
+                "takes the whole host out of service unless the node has that tag; name a port tag, "
+                "or a tag as KEY=VALUE"
+            )
 
 
 def find_overflow_warning(settings: Settings) -> str | None:

@@ -32,6 +32,7 @@ from gossip.core.wire.health_tags import (
     encode_health_tags,
     mark_final_leave,
     parse_health_tags,
+    resolve_scope,
 )
 from gossip.core.wire.messages import StreamHello
 from gossip.core.wire.record import Record, check_tags_size, fingerprint_receivers, merge_tags, sign_record
@@ -251,7 +252,11 @@ class LocalNode:
         checks = resolve_checks(self._settings.current.checks, self._settings.current.health)
         # A check that a reload has removed keeps its scope until it is reported as healthy.
         former = self._announced_health.scopes if self._announced_health else {}
-        return failure.with_scopes({**former, **{name: check.affects for name, check in checks.items()}})
+        # A configured tag is no typo, even while it is overridden. An operator who removes the tag `redis`
+        # and stops Redis does not expect the host's other services to go too.
+        tags = [*self._tags.items(), *self.binding.apply(self._settings.current.tags).items()]
+        scopes = {name: resolve_scope(check.affects, tags) for name, check in checks.items()}
+        return failure.with_scopes({**former, **scopes})
 
     def read_drain(self) -> FailingCheck | None:
         """Return when and why this host was drained, or None."""

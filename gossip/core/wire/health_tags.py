@@ -22,7 +22,7 @@ The tag also carries the node's announced problems, which are not part of its he
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import product
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote_plus
@@ -124,6 +124,24 @@ class _Row(NamedTuple):
 
     fields: list[str]
     scope: tuple[str, ...] | None = None
+
+
+def find_unmatched_items(affects: Sequence[str], tags: Iterable[tuple[str, str]]) -> list[str]:
+    """Return the items of a check's scope that name none of a host's `tags`. Case is ignored, as in DNS.
+
+    `role=web` and `role=api` are alternatives, as in a file that several hosts share, so one match is enough.
+    """
+    items = {item.lower() for item in affects}
+    matched = {name.lower() for name, value in tags if {name.lower(), f"{name}={value}".lower()} & items}
+    return [item for item in affects if item.partition("=")[0].lower() not in matched]
+
+
+def resolve_scope(affects: tuple[str, ...] | None, tags: Iterable[tuple[str, str]]) -> tuple[str, ...] | None:
+    """Return what a check affects on a host with these tags: None, the whole host, if an item is unmatched.
+
+    With `htpp` for `http`, no query would name the item, and the service would get traffic while it is down.
+    """
+    return None if affects and find_unmatched_items(affects, tags) else affects
 
 
 def describe_starting(starting: Mapping[str, str]) -> str:

@@ -80,10 +80,10 @@ def test_a_scope_that_matches_no_tag_causes_a_warning():
         "tags.redis=6379",
         "tags.role=web",
         f"checks.a={REDIS}",
-        "checks.a.affects=redis,role=web,role=db",
+        "checks.a.affects=redis,role=web,role=db,htpp",
     ]
     (warning,) = find_setting_warnings(load_settings(sets=sets))
-    assert warning.startswith('checks.a.affects: "role=db" is not in [tags]')
+    assert warning.startswith('checks.a.affects: "htpp" is not in [tags]')
 
 
 @pytest.mark.parametrize(
@@ -131,6 +131,30 @@ def failing_world(tags=None, **scopes):
     for name in scopes:
         world.node.set_health_check_result(name, "full", world.now)
     return world
+
+
+@pytest.mark.parametrize(
+    ("affects", "is_kept"),
+    [
+        (("HTTP", "role=web"), True),
+        (("role=api", "role=web"), True),
+        ((), True),
+        (("htpp",), False),
+        (("role=wbe",), False),
+        (("http", "rdis"), False),
+    ],
+)
+def test_a_scope_with_an_item_that_matches_no_tag_is_the_whole_host(affects, is_kept):
+    world = failing_world({"role": "web", "http": "80"}, shop=affects)
+    (check,) = world.node.local_record.health_failure.failing
+    assert check.affects == (affects if is_kept else None)
+
+
+def test_a_scope_follows_the_tags_at_run_time():
+    world = failing_world({"http": "80"}, shop=("http",), cache=("redis",))
+    assert world.node.local_record.health_failure.scopes == {"shop": ("http",)}
+    world.node.set_tags({"redis": "6379", "http": ""}, world.now)
+    assert world.node.local_record.health_failure.scopes == {"shop": ("http",), "cache": ("redis",)}
 
 
 def test_a_reload_announces_a_new_scope_but_removing_a_check_does_not_widen_it():
@@ -194,7 +218,7 @@ def test_failing_services_spare_the_others_unless_a_warning_said_so(count, start
     ],
 )
 def test_every_view_shows_what_a_failure_affects(affects, wording, finding, label):
-    world = failing_world(disk=affects)
+    world = failing_world({"redis": "6379", "role": "db"}, disk=affects)
     (own,) = world.node.views.members(world.now)
     assert format_health(own).startswith(f"disk fails: full; {wording}, since ")
     assert describe_condition(own).note == f"disk fails: full; {wording}"
