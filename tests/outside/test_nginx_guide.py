@@ -362,19 +362,18 @@ def test_the_site_survives_a_mistyped_setting_and_a_firewall(site: ContainerSite
         wait_for_service(site, "3 of 3 healthy")
 
 
-def test_a_mistyped_check_is_named_and_does_not_empty_the_site(site: ContainerSite) -> None:
+def test_a_mistyped_check_stops_the_installation_at_the_first_host(site: ContainerSite) -> None:
     balancer, *webs = site
     set_up(site)
     install = "gossipd install --secret cluster.secret --machines {} 2>&1"
     site.run_as_operator("sed s/127.0.0.1:8080/127.0.0.1:8008/ machines >mistyped")
     with no_failed_request(balancer):
-        printed = site.run_as_operator(install.format("mistyped"))
-        (warning,) = re.findall("warning: .*", printed)
-        assert "health check shop fails after the restart: refuses connections" in warning
-        assert all(web.ip in warning for web in webs)
-        wait_for_service(site, "0 of 3 healthy, but discovery returns 3")
-        wait_for_upstream(balancer, *webs)
-        assert "warning" not in site.run_as_operator(install.format("machines"))
+        printed = site.run_as_operator(install.format("mistyped") + "; echo status $?")
+        (broken,) = re.findall(".*health check shop fails after the restart: refuses connections", printed)
+        assert "left unchanged" in printed and "status 1" in printed
+        wait_for_service(site, "2 of 3 healthy")
+        wait_for_upstream(balancer, *(web for web in webs if f"{web.ip} " not in broken))
+        assert "fail" not in site.run_as_operator(install.format("machines"))
         wait_for_service(site, "3 of 3 healthy")
 
 

@@ -225,8 +225,8 @@ def _install_remotely(hosts: Sequence[HostSpec], args: argparse.Namespace, optio
 class RemoteInstaller:
     """Runs `gossipd install` or `uninstall` on many hosts in parallel.
 
-    Hosts with a running node take turns. If one of those fails after making changes, the remaining running
-    nodes are left alone; other failures affect no other host.
+    Hosts with a running node take turns. If one of those fails after making changes, as when its restart
+    breaks a health check, the remaining running nodes are left alone; other failures affect no other host.
 
     `build_args` returns a host's command line from its spec, its facts and seed addresses.
     `choose_credential` returns the secret or pass for a host, and `package` is a Debian package to install

@@ -11,7 +11,7 @@ import compileall
 import os
 import stat
 import sys
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -28,7 +28,7 @@ from gossip.common.util.program import (
     render_systemd_unit,
 )
 from gossip.common.util.terminal import print_lines
-from gossip.core.settings import Settings
+from gossip.core.settings import CheckSettings, Settings
 from gossip.core.text import printable
 from gossip.ops.deploy import DeployError, former_copies, layout, restart_checks, systemd_unit
 from gossip.ops.deploy.bootstrap import REPORT_VARIABLE
@@ -112,7 +112,7 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     target.has_begun = not args.dry_run
     if has_systemd:
         changed |= _track_pending_changes(target, changed, args.dry_run)
-    watched = set()
+    watched = {}
     # Ask now, because a running node must not load modules from a program that is being replaced.
     if has_systemd and not args.dry_run and layout.choose_unit_action(changed, is_running=True) == "restart":
         watched = restart_checks.list_checks_to_watch(settings)
@@ -141,10 +141,12 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     return _run_service(action, settings, target, watched)
 
 
-def _run_service(action: str, settings: Settings, target: InstallTarget, watched: set[str]) -> str:
+def _run_service(
+    action: str, settings: Settings, target: InstallTarget, watched: Mapping[str, CheckSettings]
+) -> str:
     """Apply the systemctl verb `action`, if any, wait for the node, and return the outcome as `install` does.
 
-    Warns about each of the `watched` health checks that fails afterwards.
+    Raises DeployError if one of the `watched` health checks fails afterwards, unless it is advisory.
     """
     if action:
         run_tool("systemctl", "daemon-reload")
@@ -152,9 +154,18 @@ def _run_service(action: str, settings: Settings, target: InstallTarget, watched
         target.locate(layout.PENDING_CHANGES_FILE).unlink(missing_ok=True)
         _print_line(f"{action}ed the service")
     peer_count = systemd_unit.wait_ready(settings, _print_line)
-    is_local = REPORT_VARIABLE not in os.environ  # over ssh, the caller adds the hosts to each warning
-    for warning in restart_checks.describe_broken_checks(watched, names_host=is_local):
-        _print_line(WARNING_PREFIX + warning)
+    errors = []
+    for name, why in restart_checks.find_broken_checks(watched).items():
+        text = printable(
+            f"health check {name} fails after the restart: {why}; "
+            f"correct checks.{name}, or repair the service"
+        )
+        if watched[name].affects == ():
+            _print_line(WARNING_PREFIX + text)
+        else:
+            errors.append(text)
+    if errors:
+        raise DeployError("; also ".join(errors))
     if peer_count is None:
         return ""
     return MEMBER if peer_count else ALONE

@@ -1,76 +1,116 @@
 """Find the health checks that `install` has broken, by asking the service's node before and after a restart.
 
-The result is only a warning, so a node that does not answer is no error here.
+A failing check takes its host out of service discovery. A mistake in the settings, or a check that a new
+version judges differently, would do that to every host in turn, so `install` must stop at the first.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping, Set
+from collections.abc import Mapping
 from contextlib import closing
 from typing import Final
 
 from gossip.common.control.client import ControlClient, run_json_command
-from gossip.common.control.rows import read_view
+from gossip.common.control.rows import MemberRow, read_view
 from gossip.common.control.sockets import SERVICE_SOCKET, SocketError, connect
-from gossip.core.settings import Settings, resolve_checks
-from gossip.core.text import printable
-from gossip.core.wire.health_tags import OTHER_CHECKS
+from gossip.core.settings import CheckSettings, Settings, resolve_checks
+from gossip.core.views.selection import list_services
+from gossip.core.wire.health_tags import OTHER_CHECKS, resolve_scope
+from gossip.ops.deploy import DeployError
 
 _REPLY_TIMEOUT_S: Final = 5.0
-_RESULTS_S: Final = 1.5  # enough for the node to retry a check that has failed once
+_RETRY_S: Final = 1.0  # between two runs of a starting check
+_CONFIRM_S: Final = 3.0  # enough for the node to retry a check that has failed once
 _POLL_INTERVAL_S: Final = 0.1
 
 
-def list_checks_to_watch(settings: Settings) -> set[str]:
-    """Return the checks in the new `settings` that pass on the running node.
+def list_checks_to_watch(settings: Settings) -> dict[str, CheckSettings]:
+    """Return the checks in the new `settings` whose failure would be the restart's doing.
 
-    A `follow:` check is left out, because it fails until `follow` has connected again.
+    Those are the checks that pass on the running node, new checks of a service that it already has, and
+    failing checks that will affect the whole host instead of a part. A `follow:` check is left out, because
+    it fails until `follow` has connected again. Without a running node, nothing is watched.
     """
     checks = resolve_checks(settings.checks, settings.health)
-    names = {name for name, check in checks.items() if not check.run.lower().startswith("follow:")}
-    if not names:
-        return names
+    checks = {name: check for name, check in checks.items() if not check.run.lower().startswith("follow:")}
+    if not checks:
+        return checks
     try:
         with _connect() as node:
             own = read_view(node.request(do="look")).own
             status = run_json_command(node, "status --json")
     except SocketError:
-        return set()
-    not_passing = {check.name for check in (*own.failing, *own.starting)}
-    names.intersection_update(status.get("checks", ()))
-    if (results := status.get("check_results")) is not None:
-        return names - not_passing - {name for name, why in results.items() if why is not None}
-    # A node up to 0.14.0 has only its record, which may have no room for the names.
-    has_unnamed = own.more_failing or not_passing & {"", OTHER_CHECKS}
-    return set() if has_unnamed else names - not_passing
+        return {}
+    # A node up to 0.14.0 has no `check_results`, and its record may have no room for the names.
+    not_passing = {check.name: check.affects for check in (*own.failing, *own.starting)}
+    if "check_results" not in status and (own.more_failing or not_passing.keys() & {"", OTHER_CHECKS}):
+        return {}
+    watched = {}
+    for name, check in checks.items():
+        scope = resolve_scope(check.affects, [*own.tags.items(), *settings.tags.items()])
+        if name not in status.get("checks", ()):
+            is_watched = _is_in_service(own, scope, settings)
+        elif name in not_passing:
+            is_watched = scope is None and not_passing[name] is not None
+        else:
+            is_watched = status.get("check_results", {}).get(name) is None
+        if is_watched:
+            watched[name] = check
+    return watched
 
 
-def describe_broken_checks(watched: Set[str], *, names_host: bool) -> list[str]:
-    """Return a warning for each of the `watched` checks that fails now. A slow check is not awaited."""
+def _is_in_service(own: MemberRow, scope: tuple[str, ...] | None, settings: Settings) -> bool:
+    """Return whether the running node has a service that a new check with this scope would take out.
+
+    A host that gets its role together with the check is new, and its application may not be there yet.
+    """
+    if settings.tags.get("role") not in (None, own.tags.get("role")):
+        return False
+    return any(query.is_affected(scope, own.tags) for query in list_services(own.tags))
+
+
+def find_broken_checks(watched: Mapping[str, CheckSettings]) -> dict[str, str]:
+    """Wait for a verdict on each of the `watched` checks, and return why those fail that do, by name.
+
+    A check that passes is awaited until it has ended its start-up, so that the host is back in service
+    before the next one restarts. Raises DeployError if the node does not answer.
+    """
     if not watched:
-        return []
-    deadline = time.monotonic() + _RESULTS_S
+        return {}
+    limit_s = _CONFIRM_S + max(
+        (each.successes + 1) * (each.timeout_s + _RETRY_S) for each in watched.values()
+    )
+    deadline = time.monotonic() + limit_s
+    failing_since: dict[str, float] = {}
     try:
         with _connect() as node:
             while True:
-                status = run_json_command(node, "status --brief --json")
-                results: Mapping[str, str | None] = status.get("check_results", {})
-                passing = {name for name, why in results.items() if why is None}
-                if watched <= passing or time.monotonic() >= deadline:
-                    break
+                pending = _read_pending_checks(node, watched)
+                now = time.monotonic()
+                failing_since = {name: failing_since.get(name, now) for name, why in pending.items() if why}
+                broken = {name: pending[name] for name, at in failing_since.items() if now >= at + _CONFIRM_S}
+                if len(broken) == len(pending) or any(watched[name].affects != () for name in broken):
+                    return broken
+                if now >= deadline:
+                    return {
+                        name: why or f"still starting after {limit_s:g} s" for name, why in pending.items()
+                    }
                 time.sleep(_POLL_INTERVAL_S)
-    except SocketError:
-        return []
-    where = f" on {status['name'] or status['address']}" if names_host else ""
-    return [
-        printable(
-            f"health check {name} fails{where} after the restart: {why}; "
-            f"correct checks.{name}, or repair the service"
-        )
-        for name, why in sorted(results.items())
-        if name in watched and why is not None
-    ]
+    except SocketError as error:
+        raise DeployError(f"cannot read the health checks after the restart: {error}") from None
+
+
+def _read_pending_checks(node: ControlClient, watched: Mapping[str, CheckSettings]) -> dict[str, str]:
+    """Return the `watched` checks that do not pass yet, each with the reason if its latest run failed."""
+    status = run_json_command(node, "status --brief --json")
+    results: Mapping[str, str | None] = status["check_results"]
+    starting = {check.name for check in read_view(node.request(do="look")).own.starting}
+    return {
+        name: results.get(name) or ""
+        for name in sorted(watched)
+        if name in status["checks"] and (name in starting or results.get(name, "") is not None)
+    }
 
 
 def _connect() -> closing[ControlClient]:
