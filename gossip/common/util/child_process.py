@@ -93,7 +93,7 @@ def run_program(
                 get_hub().loop.install_sigchld()  # before the end of a quick program
                 pid = _start_with_retries(partial(_spawn, program, environment, stdin, write_fd))
                 ended = _watch_exit(pid)
-                problem = _describe_exit(ended.get())
+                problem = describe_exit(ended.get())
         finally:
             if is_aborted := bool(pid) and not ended.ready():
                 terminate_group(pid, ended.ready, gevent.sleep, grace_s)
@@ -119,7 +119,7 @@ def run_program(
     return problem, bytes(output[part])
 
 
-def _describe_exit(code: int) -> str:
+def describe_exit(code: int) -> str:
     """Return the error message for an exit status, or "" for success."""
     if code < 0:
         return f"ended by signal {-code}"

@@ -1,4 +1,4 @@
-"""Find the reason for a failure in the output of an `exec:` health check."""
+"""Read the output of an `exec:` health check: the reason for a failure, or a Nagios plugin's warning."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from gossip.core.text import MAX_CAUSE_CHARS, printable, shorten_middle
 from gossip.core.wire.health_tags import MAX_REASON_CHARS
 
 OUTPUT_BYTES = 8192
+PLUGIN_WARNING_STATUS = 1
 _LAST_WORD = re.compile(r"\S{1,200}+\Z")
 _COLOUR = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|[()]\w)")
 # Output that does not explain a failure: warnings (but "WARNING" is the verdict of many check plugins), lines
@@ -18,6 +19,10 @@ _COLOUR = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|[()]\w)")
 _NOISE = re.compile(
     r"\b[Ww]arning(:|\])|^(  |\++ |Traceback \(|--\d|Resolving |Connecting to .*(connected\.|\))$)|--:--:--"
 )
+# A plugin's status line, by its guidelines `SERVICE STATUS: text`. Some plugins omit the service.
+_PLUGIN_WARNING = re.compile(r"(?P<service>(?:[A-Z][\w./-]*:? ){0,3})\[?WARNING\]?(?P<separator>:| -| |$)")
+_PLUGIN_NAME = re.compile(r"(?:^|/)check_\w+(?:\.pl)?(?: |$)|/(?:nagios|monitoring)[/-]plugins/")
+_ERROR = re.compile(r"\b(?:ERROR|FATAL|CRITICAL)\b|(?i:error:|fatal:)|^Traceback \(", re.MULTILINE)
 
 
 def decode_output(output: bytes) -> str:
@@ -34,6 +39,27 @@ def find_reason(output: str, program: Sequence[str]) -> str:
     """Return the whole line that explains why `program` failed, without passwords. It may be empty."""
     line = redact_passwords(_failure_line(output), program, chars_max=OUTPUT_BYTES)
     return _remove_performance_data(line).rstrip()
+
+
+def is_plugin_warning(output: str, program: Sequence[str]) -> bool:
+    """Return whether a program that ended with `PLUGIN_WARNING_STATUS` is a Nagios plugin that only warns.
+
+    Most other programs fail with that status, and many print "WARNING: …" first. So the word alone is not
+    enough: the output, or else the program's name, must be that of a plugin.
+    """
+    line = _failure_line(output)
+    status = _PLUGIN_WARNING.match(line)
+    if status is None:
+        return False
+    if re.search(DATA_WITH_THRESHOLDS, line):
+        return True
+    rest = _COLOUR.sub("", output).partition(line)[2].strip()
+    if _ERROR.search(status["service"]) or _ERROR.search(rest):
+        return False
+    if status["service"].isupper() and status["separator"] != " ":
+        return True
+    has_plugin_form = status["separator"] == " -" or re.search(DATA_WITHOUT_THRESHOLDS, line)
+    return not rest and bool(has_plugin_form or any(map(_PLUGIN_NAME.search, program)))
 
 
 def _failure_line(output: str) -> str:

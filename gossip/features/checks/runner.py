@@ -11,22 +11,24 @@ from urllib.parse import urlsplit
 from gevent import Timeout
 
 from gossip.common.config.checks import CheckSpec, parse_fallback_check
-from gossip.common.util.child_process import SpawnResourceError, run_program
+from gossip.common.util.child_process import SpawnResourceError, describe_exit, run_program
 from gossip.common.util.exhaustion import exhausted_resource
-from gossip.core.redaction import redact_secrets
-from gossip.core.text import MAX_CAUSE_CHARS, printable, shorten_middle
+from gossip.core.text import MAX_CAUSE_CHARS, shorten_middle
 from gossip.core.wire.address import Address
-from gossip.features.checks.output import OUTPUT_BYTES, decode_output, find_reason
+from gossip.features.checks.http_check import HttpCheck, Progress
+from gossip.features.checks.output import (
+    OUTPUT_BYTES,
+    PLUGIN_WARNING_STATUS,
+    decode_output,
+    find_reason,
+    is_plugin_warning,
+)
 from gossip.features.checks.sandbox import explain_failure, read_sandbox
+from gossip.server.api import CheckRemark
 from gossip.server.net.outbound.dial import connect_to_any, lookup_addresses
-from gossip.server.net.outbound.http_client import HttpClient
-from gossip.server.net.outbound.http_messages import Content, Response, describe_request_error
-from gossip.server.net.outbound.https import TlsOptions
+from gossip.server.net.outbound.http_messages import describe_request_error
 
 STALE_RESULT_S = 60.0  # how long a result stands while the check cannot run
-_LOCATION_CHARS_MAX = 60
-_DEFAULT_PORTS = {"http": 80, "https": 443}
-_BODY_BYTES = 256 * 1024  # closing with unread data resets the connection, which servers log as an error
 _BODY_TIME_SHARE = 0.9  # of the timeout: the status decides, so a slow body must not fail the check
 _SLOW_LOOKUP_S = 0.9  # a silent name server costs at least a second
 # By OpenSSL's verify code: 62 and 64 for a wrong name or IP, 18 to 21 for an unknown issuer.
@@ -37,47 +39,34 @@ _CERTIFICATE_HINTS = {
 
 
 def run_check(
-    check: CheckSpec, timeout_s: float, on_redirect: Callable[[str], object] = lambda text: None
+    check: CheckSpec, timeout_s: float, on_remark: Callable[[CheckRemark], object] = lambda remark: None
 ) -> str | None:
     """Run a check, and return a short failure reason, or None if it passed.
 
-    A redirect passes, and is described to `on_redirect`.
+    `on_remark` receives what else there is to know about a success.
     Raises SpawnResourceError if a local resource, such as file descriptors, is exhausted.
     """
     if check.kind == "exec":
-        return _run_exec_check(check.program, timeout_s)
+        return _run_exec_check(check.program, timeout_s, on_remark)
     began = monotonic()
-    lookup_s = inf
-
-    def end_lookup() -> None:
-        nonlocal lookup_s
-        lookup_s = monotonic() - began
-
+    progress = Progress()
     try:
         with Timeout(timeout_s):
             if check.kind == "tcp":
                 host, _, port = check.target.rpartition(":")
                 addresses = lookup_addresses(host.strip("[]"), int(port))
-                end_lookup()
+                progress.end_lookup()
                 connect_to_any(addresses).close()
                 return None
-            response = _send_request(check, began + _BODY_TIME_SHARE * timeout_s, end_lookup)
-            if 300 <= response.status < 400:
-                location = redact_secrets(response.headers.get("Location", ""))
-                if path := urlsplit(check.target).path.rstrip("/"):  # it may hold a token
-                    location = location.replace(path, "/…")
-                location = printable(location, _LOCATION_CHARS_MAX)
-                on_redirect(
-                    f"HTTP {response.status} to {location}" if location else f"HTTP {response.status}"
-                )
-            return f"HTTP {response.status}" if response.status >= 400 else None
+            body_deadline = began + _BODY_TIME_SHARE * timeout_s
+            return HttpCheck(check, body_deadline, progress).run(on_remark)
     except Timeout:
-        return _describe_timeout(timeout_s, lookup_s)
+        return _describe_timeout(timeout_s, progress.lookup_ended_at - began) + progress.detour
     except OSError as error:
         if missing := exhausted_resource(error):
             raise SpawnResourceError(missing) from None
         hint = _CERTIFICATE_HINTS.get(getattr(error.__cause__, "verify_code", 0))
-        return hint or describe_request_error(error)
+        return hint or describe_request_error(error) + progress.detour
 
 
 def run_fallback_check(url: str, instance: Address, timeout_s: float) -> str | None:
@@ -99,26 +88,9 @@ def _describe_timeout(timeout_s: float, lookup_s: float) -> str:
     return f"no answer within {timeout_s:g} s"
 
 
-def _send_request(check: CheckSpec, body_deadline: float, on_lookup: Callable[[], None]) -> Response:
-    """Send a check's request, and read a small response to its end. Raises RequestError."""
-    headers = {"Accept": "*/*", **dict(check.headers)}  # some servers refuse a request without Accept
-    if check.server_name:  # the server chooses the virtual host by this header
-        port = urlsplit(check.target).port
-        headers["Host"] = (
-            check.server_name if port in (None, _DEFAULT_PORTS[check.kind]) else f"{check.server_name}:{port}"
-        )
-    tls = TlsOptions(server_name=check.server_name, ca_file=check.ca_file, verify=check.verify)
-    return HttpClient(on_lookup=on_lookup).request(
-        check.method,
-        check.target,
-        Content(headers=headers),
-        tls=tls,
-        body_bytes_max=_BODY_BYTES,
-        body_deadline=body_deadline,
-    )
-
-
-def _run_exec_check(program: Sequence[str], timeout_s: float) -> str | None:
+def _run_exec_check(
+    program: Sequence[str], timeout_s: float, on_remark: Callable[[CheckRemark], object]
+) -> str | None:
     """Run a program, and return why it failed, or None. A hint about the sandbox precedes the reason."""
     began = monotonic()
     problem, output = run_program(program, os.environ, b"", timeout_s, OUTPUT_BYTES + 1)
@@ -128,5 +100,8 @@ def _run_exec_check(program: Sequence[str], timeout_s: float) -> str | None:
         return problem
     text = decode_output(output)
     reason = find_reason(text, program) or problem
+    if problem == describe_exit(PLUGIN_WARNING_STATUS) and is_plugin_warning(text, program):
+        on_remark(CheckRemark("warning", shorten_middle(reason, MAX_CAUSE_CHARS)))
+        return None
     hint = explain_failure(program, f"{text}\n{problem}", read_sandbox(os.environ))
     return shorten_middle(f"{hint} ({reason})" if hint else reason, MAX_CAUSE_CHARS)

@@ -37,13 +37,6 @@ def confirm_checks_pass(
         yield Finding("ok", "health", format_count(len(checks), "check passes", "checks pass"))
 
 
-def check_redirects(redirects: Mapping[str, str]) -> Iterator[Finding]:
-    """Report the health checks that pass on a redirect, which a proxy may send for a dead application."""
-    for name, redirect in redirects.items():
-        found = f"health check {name} passes, but saw only a redirect ({redirect})"
-        yield Finding("note", "health", found, f"set checks.{name} to the URL that the application answers")
-
-
 def check_alerts(
     settings: Settings, failing: Mapping[str, str], *, has_checks: bool, has_peers: bool, others_notify: bool
 ) -> Iterator[Finding]:

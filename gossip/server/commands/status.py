@@ -131,7 +131,9 @@ def status_fields(node: NodeApi, state: ClusterState | None) -> as_json.JsonObje
         "checks": [*checks],
         "advisory_checks": [name for name, check in checks.items() if check.affects == ()],
         "check_results": {**node.checks.results},
-        "redirected_checks": {**node.checks.redirects},
+        "redirected_checks": {
+            name: each.text for name, each in node.checks.remarks.items() if each.kind == "redirect"
+        },
         "unsaved": node.save_error or None,
         "secrets": node.secrets,
         "refused": node.certificate_problem(),

@@ -37,7 +37,7 @@ from gossip.server.net.outbound.https import TlsOptions, disconnect, start_tls
 
 _CONNECTION_AGE_MAX_S: Final = 30.0  # then the name is looked up again, because the server may have moved
 _REQUESTS_MAX: Final = 8  # in a chain of redirects
-_LOCATION_CHARS_MAX: Final = 8192  # `urlsplit` caches its arguments
+LOCATION_CHARS_MAX: Final = 8192  # `urlsplit` caches its arguments
 _REASON_CHARS_MAX: Final = 80
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 _NO_CONTENT: Final = Content()
@@ -260,8 +260,8 @@ def _redirect_target(url: SplitResult, location: str) -> SplitResult:
 
     Raises RedirectError if the target is too long, invalid, or a downgrade from HTTPS.
     """
-    if len(location) > _LOCATION_CHARS_MAX:
-        raise RedirectError(f"redirected to a URL of more than {_LOCATION_CHARS_MAX:,} characters")
+    if len(location) > LOCATION_CHARS_MAX:
+        raise RedirectError(f"redirected to a URL of more than {LOCATION_CHARS_MAX:,} characters")
     try:
         target = parse_url(urljoin(url.geturl(), location), (url.scheme, "https"), "")
     except ValueError:

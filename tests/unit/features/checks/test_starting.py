@@ -10,6 +10,7 @@ from unittest.mock import Mock
 
 import msgspec
 import pytest
+from gevent.event import Event
 
 from gossip.common.control.members import members_from_view
 from gossip.common.presentation import member_text
@@ -91,6 +92,52 @@ def test_a_start_that_lasts_is_a_failure_and_still_starting(start: Callable[...,
     host = start({"web": "exec:false"}, HealthSettings(every_s=3600.0, timeout_s=600.0, startup_s=0.3))
     wait_until(lambda: host.results == {"web": "exit status 1"}, "the failure")
     assert host.reports[-1] == {"web": "exit status 1"}
+
+
+def script_results(monkeypatch: pytest.MonkeyPatch, results: str) -> list[str]:
+    """Let the check pass for each `+` and fail for each `-`, and then hang. Return the list of its runs."""
+    runs: list[str] = []
+
+    def run_check(*_: object) -> str | None:
+        runs.append(results[len(runs) : len(runs) + 1])
+        if not runs[-1]:
+            Event().wait()
+        return "broken" if runs[-1] == "-" else None
+
+    monkeypatch.setattr(checks_module, "run_check", run_check)
+    monkeypatch.setattr(checks_module, "_QUICK_RETRY_S", 0.001)
+    return runs
+
+
+@pytest.mark.parametrize(("results", "has_started"), [("++", False), ("++-++", False), ("++-+++", True)])
+def test_a_starting_check_needs_its_successes_in_a_row_and_is_repeated_quickly(
+    start: Callable[..., Host], monkeypatch: pytest.MonkeyPatch, results: str, has_started: bool
+) -> None:
+    runs = script_results(monkeypatch, results)
+    host = start({"web": {"run": SLOW, "successes": 3, "every_s": 3600.0}})
+    wait_until(lambda: len(runs) == len(results) + (not has_started), "all results")
+    assert (host.reports[-1] == {}) == has_started
+
+
+def test_a_check_that_passes_only_every_other_time_fails_after_the_start_up(
+    start: Callable[..., Host], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    runs = script_results(monkeypatch, "+-+-")
+    host = start({"web": {"run": SLOW, "successes": 2}}, msgspec.structs.replace(PATIENT, startup_s=0.0))
+    wait_until(lambda: len(runs) >= 4, "all results")
+    assert host.results == {"web": "broken"}
+
+
+def test_after_a_restart_of_gossipd_alone_one_success_is_enough(
+    start: Callable[..., Host], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first = start({"web": "exec:true"})
+    first.wait_starting()
+    first.checker.close()
+    script_results(monkeypatch, "+")
+    host = start({"web": {"run": SLOW, "successes": 3}})
+    wait_until(lambda: host.results == {"web": None}, "the success")
+    assert not any(host.reports)
 
 
 def test_a_restart_causes_no_gap_but_a_reboot_does(

@@ -1,0 +1,145 @@
+"""Run an HTTP health check, following its redirects.
+
+A proxy redirects to HTTPS even while the application behind it is down, so the last response decides. As in
+a Kubernetes probe, only redirects on the same host are followed, to any port and scheme. The check's
+`server_name` counts as that host, but is never looked up: it may lead to a load balancer, which would answer
+for a healthy host instead of this one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+from string import punctuation
+from time import monotonic
+from typing import Final
+from urllib.parse import SplitResult, quote, urljoin, urlsplit
+
+from gossip.common.config.checks import CheckSpec
+from gossip.common.config.urls import parse_url
+from gossip.server.api import CheckRemark
+from gossip.server.net.outbound.http_client import LOCATION_CHARS_MAX, HttpClient
+from gossip.server.net.outbound.http_messages import Content, Response, url_authorization
+from gossip.server.net.outbound.https import TlsOptions
+
+_REQUESTS_MAX: Final = 10
+_REDIRECTS: Final = (301, 302, 303, 307, 308)
+_DEFAULT_PORTS: Final = {"http": 80, "https": 443}
+# Closing with unread data resets the connection, which servers log as an error.
+_BODY_BYTES: Final = 256 * 1024
+
+
+class Progress:
+    """How far a check has come, for the reason of a failure.
+
+    lookup_ended_at: the monotonic time at which the first name lookup ended.
+    detour: ends the reason. After a redirect it names the scheme and port, but not the path, which may hold
+        a token.
+    """
+
+    def __init__(self) -> None:
+        self.lookup_ended_at = inf
+        self.detour = ""
+
+    def end_lookup(self) -> None:
+        self.lookup_ended_at = min(self.lookup_ended_at, monotonic())
+
+
+class HttpCheck:
+    """One run of an `http://` or `https://` check. The caller limits its total time."""
+
+    def __init__(self, check: CheckSpec, body_deadline: float, progress: Progress) -> None:
+        self._check = check
+        self._body_deadline = body_deadline
+        self._progress = progress
+        self._start = urlsplit(check.target)
+        self._private_headers = url_authorization(self._start) | dict(check.headers)
+        self._own_origins = {_find_origin(self._start)}  # only these receive `_private_headers`
+        self._cookies: dict[str, str] = {}  # without them, many login pages redirect forever
+
+    def run(self, on_remark: Callable[[CheckRemark], object]) -> str | None:
+        """Return why the check fails, or None if it passes. Raises RequestError."""
+        url = self._start._replace(netloc=self._start.netloc.rpartition("@")[2])
+        method = self._check.method
+        for _ in range(_REQUESTS_MAX):
+            response = self._send(method, url)
+            status = response.status
+            if status in _REDIRECTS and (target := self._find_target(url, response)):
+                is_same_page = target.path.rstrip("/") == url.path.rstrip("/")
+                if status == 303 or (status in (301, 302) and not is_same_page):
+                    method = "GET"
+                self._follow(url, target, is_same_page=is_same_page)
+                url = target
+            elif self._progress.detour and method != "GET" and (400 <= status < 500 or status == 501):
+                method = "GET"  # a login page need not accept HEAD, or a POST without its form
+            elif status >= 400 and not self._is_login_prompt(url, status):
+                return f"HTTP {status}{self._progress.detour}"
+            else:
+                if status in _REDIRECTS:
+                    on_remark(CheckRemark("redirect", f"HTTP {status} leads away from this host"))
+                return None
+        return f"too many redirects: stopped after {_REQUESTS_MAX} requests"
+
+    def _find_target(self, url: SplitResult, response: Response) -> SplitResult | None:
+        """Return the URL to request after a redirect, or None unless it has a valid one on this host."""
+        location = quote(response.headers.get("Location", "").strip(), punctuation, "latin-1", "replace")
+        if not 0 < len(location) <= LOCATION_CHARS_MAX:
+            return None
+        try:
+            target = parse_url(urljoin(url.geturl(), location), _DEFAULT_PORTS, "")
+        except ValueError:
+            return None
+        names = {name.lower().rstrip(".") for name in (str(url.hostname), self._check.server_name)}
+        if str(target.hostname).lower().rstrip(".") not in names:
+            return None
+        host = url.netloc.removesuffix(f":{url.port}")
+        return target._replace(netloc=f"{host}:{_find_origin(target)[1]}", fragment="")
+
+    def _follow(self, url: SplitResult, target: SplitResult, *, is_same_page: bool) -> None:
+        """Note a redirect. Another port may belong to another program, unless the site has moved to HTTPS."""
+        scheme, port = _find_origin(target)
+        self._progress.detour = f" after a redirect to {scheme.upper()} port {port}"
+        is_upgrade = (url.scheme, scheme) == ("http", "https") and (is_same_page or port == 443)
+        if is_upgrade and _find_origin(url) in self._own_origins:
+            self._own_origins.add((scheme, port))
+
+    def _is_login_prompt(self, url: SplitResult, status: int) -> bool:
+        """Return whether a redirect has led to a page that works, but wants credentials."""
+        is_withheld = bool(self._private_headers) and _find_origin(url) not in self._own_origins
+        return bool(self._progress.detour) and (status == 401 or (status == 403 and is_withheld))
+
+    def _send(self, method: str, url: SplitResult) -> Response:
+        """Send one request, read a small response to its end, and keep its cookies."""
+        check = self._check
+        origin = _find_origin(url)
+        headers = {"Accept": "*/*"}  # some servers refuse a request without it
+        if origin in self._own_origins:
+            headers |= {name.title(): value for name, value in self._private_headers.items()}
+        if self._cookies:
+            headers["Cookie"] = "; ".join(filter(None, [headers.get("Cookie"), *self._cookies.values()]))
+        if check.server_name:  # the server chooses the virtual host by this header
+            port = "" if origin in _DEFAULT_PORTS.items() else f":{origin[1]}"
+            headers["Host"] = check.server_name + port
+        # The user has said which certificate to expect only for the check's own URL. Behind a redirect
+        # from http://127.0.0.1, it is for the public name, or self-signed.
+        tls = TlsOptions(server_name=check.server_name, verify=False)
+        if origin == _find_origin(self._start):
+            tls = tls._replace(ca_file=check.ca_file, verify=check.verify)
+        response = HttpClient(on_lookup=self._progress.end_lookup).request(
+            method,
+            url.geturl(),
+            Content(headers=headers),
+            tls=tls,
+            body_bytes_max=_BODY_BYTES,
+            body_deadline=self._body_deadline,
+        )
+        for name, value in response.headers.items():
+            cookie = value.partition(";")[0].strip()
+            if name.lower() == "set-cookie" and cookie.isascii() and cookie.isprintable():
+                self._cookies[cookie.partition("=")[0]] = cookie
+        return response
+
+
+def _find_origin(url: SplitResult) -> tuple[str, int]:
+    """Return a URL's scheme and port."""
+    return url.scheme, url.port or _DEFAULT_PORTS[url.scheme]

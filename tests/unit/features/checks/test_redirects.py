@@ -1,0 +1,147 @@
+"""An HTTP check follows redirects on its own host, and judges the last response."""
+
+from __future__ import annotations
+
+import json
+from contextlib import ExitStack, closing
+
+import pytest
+from gevent import ssl
+from gevent.event import Event
+from gevent.pywsgi import WSGIServer
+
+from gossip.common.config.checks import parse_check
+from gossip.core.settings import HealthSettings
+from gossip.core.wire.address import Address
+from gossip.features.checks.checker import HealthChecker
+from gossip.features.checks.runner import run_check, run_fallback_check
+from gossip.server.commands.registry import run_command
+from tests.support.fake_node import FakeNodeApi
+from tests.support.processes import DEADLINE_S, HOST, free_ports
+from tests.support.tls import named_ca
+
+NAME = "shop.invalid"
+TOKEN = "header=X-Token:secret"
+
+
+class Site:
+    """A server whose `pages` map a path to a status and a Location, or to a function of the request."""
+
+    def __init__(self, pages, is_tls):
+        self.pages = pages
+        self.requests = []
+        options = {}
+        if is_tls:
+            options["ssl_context"] = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            named_ca("Shop").issue_cert(NAME).configure_cert(options["ssl_context"])
+        self.server = WSGIServer((HOST, 0), self.respond, log=None, **options)
+        self.server.start()
+        self.port = self.server.server_port
+        self.url = f"{'https' if is_tls else 'http'}://{HOST}:{self.port}"
+
+    def respond(self, request, start_response):
+        self.requests.append(request)
+        page = self.pages[request["PATH_INFO"]]
+        status, location = page(request) if callable(page) else page
+        cookies = [("Set-Cookie", "a=1; Path=/"), ("Set-Cookie", "b=2")]
+        start_response(f"{status} X", [("Location", location), *cookies])
+        return []
+
+
+@pytest.fixture
+def serve():
+    with ExitStack() as stack:
+
+        def start(pages, is_tls=False):
+            site = Site(pages, is_tls)
+            stack.callback(site.server.stop, 0)
+            return site
+
+        yield start
+
+
+def check(url, timeout_s=DEADLINE_S):
+    return run_check(parse_check(url), timeout_s)
+
+
+@pytest.mark.parametrize("redirect", [301, 302, 303, 307, 308])
+@pytest.mark.parametrize(("status", "passes"), [(200, True), (401, True), (403, False), (502, False)])
+def test_the_last_response_decides_whatever_the_certificate(serve, redirect, status, passes):
+    secure = serve({"/ping/Zq7": (status, "")}, is_tls=True)
+    plain = serve({"/ping/Zq7": (redirect, f"{secure.url}/ping/Zq7")})
+    reason = f"HTTP {status} after a redirect to HTTPS port {secure.port}"
+    assert check(f"{plain.url}/ping/Zq7") == (None if passes else reason)
+
+
+def test_a_fallback_check_follows_a_redirect_to_a_closed_port(serve):
+    (closed,) = free_ports(1)
+    site = serve({"/": (301, f"https://{HOST}:{closed}/")})
+    reason = run_fallback_check("http://{address}/", Address(HOST, site.port), DEADLINE_S)
+    assert reason == f"refuses connections after a redirect to HTTPS port {closed}"
+
+
+def test_a_401_without_a_redirect_fails(serve):
+    assert check(serve({"/": (401, "")}).url) == "HTTP 401"
+
+
+def test_the_name_option_counts_as_the_host_and_is_not_looked_up(serve):
+    secure = serve({"/": (503, "")}, is_tls=True)
+    plain = serve({"/": (301, f"https://{NAME.upper()}:{secure.port}/")})
+    assert check(f"{plain.url}/#name={NAME}").startswith("HTTP 503")
+    assert secure.requests[0]["HTTP_HOST"] == f"{NAME}:{secure.port}"
+
+
+@pytest.mark.parametrize("location", ["http://localhost:{port}/", "app://login", "http://[", ""])
+def test_any_other_redirect_passes_and_is_pointed_out(serve, location):
+    other = serve({"/": (500, "")})
+    site = serve({"/": (302, location.format(port=other.port))})
+    node = FakeNodeApi()
+    with closing(HealthChecker(print, print)) as node.checks:
+        node.checks.configure({"shop": site.url}, HealthSettings(timeout_s=DEADLINE_S))
+        assert run_command(node, "checks").lines[0].endswith("ok (HTTP 302 leads away from this host)")
+        assert [*json.loads(run_command(node, "status --json").lines[0])["redirected_checks"]] == ["shop"]
+        site.pages["/"] = (200, "")
+        assert run_command(node, "checks").lines[0].split() == ["shop", "ok"]
+    assert not other.requests
+
+
+def test_a_login_page_gets_its_cookies_back(serve):
+    def login(request):
+        return (200, "") if request.get("HTTP_COOKIE") == "a=1; b=2" else (302, "/log in")
+
+    assert check(serve({"/": (302, "/log in"), "/log in": login}).url) is None
+
+
+@pytest.mark.parametrize("method", ["HEAD", "POST"])
+@pytest.mark.parametrize("redirect", [302, 307])
+def test_a_login_page_need_not_accept_the_method_but_a_moved_page_gets_it(serve, method, redirect):
+    def accept_only(wanted):
+        return lambda request: (200 if request["REQUEST_METHOD"] == wanted else 405, "")
+
+    pages = {"/": (redirect, "/login"), "/login": accept_only("GET")}
+    site = serve(pages | {"/ping": (redirect, "/ping/"), "/ping/": accept_only(method)})
+    assert check(f"{site.url}/#method={method}") is None
+    assert check(f"{site.url}/ping#method={method}") is None
+
+
+@pytest.mark.parametrize(
+    ("is_tls", "path", "is_sent"),
+    [(True, "/health", True), (True, "/login", False), (False, "/health", False)],
+)
+def test_credentials_reach_another_port_only_for_the_same_page_over_https(serve, is_tls, path, is_sent):
+    other = serve({path: lambda request: (200 if "HTTP_X_TOKEN" in request else 403, "")}, is_tls)
+    site = serve({"/health": (302, other.url + path)})
+    assert check(f"http://me:pass@{HOST}:{site.port}/health#{TOKEN}") is None
+    assert {"HTTP_X_TOKEN", "HTTP_AUTHORIZATION"} <= site.requests[0].keys()
+    assert [key in other.requests[0] for key in ("HTTP_X_TOKEN", "HTTP_AUTHORIZATION")] == [is_sent] * 2
+
+
+def test_a_loop_fails(serve):
+    site = serve({"/": (302, "/")})
+    assert check(site.url).startswith("too many redirects")
+    assert len(site.requests) == 10
+
+
+def test_the_timeout_covers_the_target(serve):
+    site = serve({"/": (302, "/hung"), "/hung": lambda _: Event().wait()})
+    assert check(site.url, 0.5).startswith("no answer within 0.5 s")
