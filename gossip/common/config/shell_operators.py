@@ -56,7 +56,7 @@ def split_command(command: str, *, is_public: bool = False) -> list[str]:
             script = _WORD.sub(lambda word: _mask_text(word[0], r"\\\g<0>"), command).strip()
         raise ValueError(
             f"{syntax} needs a shell, but the command runs without one; "
-            f"write the command as: sh -c {_quote_script(script)}"
+            f"put it in single quotes if it is text, or write the command as: sh -c {_quote_script(script)}"
         )
     return words
 

@@ -288,7 +288,7 @@ def test_a_start_and_the_check_list_the_same_errors(first: str, status: int, tmp
 
 
 def test_the_report_escapes_names(capsys: Capture) -> None:
-    _, out, _ = run(["--tag", "a\x1b[2J\nOK=$B", "--set", "checks.b\x07=exec:true ; x"], capsys)
+    _, out, _ = run(["--tag", "a\x1b[2J\nOK=$B", "--set", "checks.b\x07=exec:true"], capsys)
     assert all(map(str.isprintable, out.splitlines())) and "tags.a\\x1b[2J\\nOK = $B" in out
 
 

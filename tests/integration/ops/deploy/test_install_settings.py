@@ -72,9 +72,10 @@ def test_install_warns_about_a_command_that_needs_a_shell(tmp_path, capfd):
     python = tmp_path / "usr" / "bin" / f"python3.{sys.version_info.minor}"
     python.parent.mkdir(parents=True)
     python.symlink_to(sys.executable)
-    options = ["--dry-run", "--root", str(tmp_path), "--listen", LISTEN, "--set", "checks.a=exec:a|b"]
+    slip = "checks.a={run='exec:a', affects=['htpp']}"
+    options = ["--dry-run", "--root", str(tmp_path), "--listen", LISTEN, "--set", slip]
     assert main(["install", *options, "--set", "tls.mode=off"]) == 0
-    assert "write: exec:sh -c 'YOUR COMMAND'" in capfd.readouterr().out
+    assert '"htpp" is not in [tags]' in capfd.readouterr().out
 
 
 def plan_installation(root, *options):

@@ -287,8 +287,8 @@ def test_a_node_that_can_connect_but_is_unknown_suspects_a_firewall_or_a_proxy()
 
 
 def test_the_warnings_of_check_config_are_notes() -> None:
-    finding = found("checks.web=exec:true | true")["settings"]
-    assert finding.severity == "note" and "no shell interprets it" in finding.message
+    finding = found("checks.web={run='exec:true', affects=['htpp']}")["settings"]
+    assert finding.severity == "note" and "is not in [tags]" in finding.message
 
 
 def test_a_running_node_is_judged_by_its_members(

@@ -157,11 +157,11 @@ def test_variables_give_numbers_switches_and_lists(monkeypatch: pytest.MonkeyPat
 
 
 def test_commands_and_arguments_are_not_expanded() -> None:
-    command = "echo ${ZONE} $${ZONE}"
+    command = "sh -c 'echo ${ZONE} $${ZONE}'"
     text = f'hooks.run = ["{command}"]\nchecks.a = "exec:{command}"\nnotify.urls = ["exec:{command}"]'
     settings = load_settings(write("a.toml", text), ["tags.a=${ZONE}"], {"tags.b": ("--tag", "${ZONE}")})
-    assert settings.hooks.run == ("echo ${ZONE} ${ZONE}",)
-    assert settings.checks["a"] == settings.notify.urls[0] == "exec:echo ${ZONE} ${ZONE}"
+    assert settings.hooks.run == ("sh -c 'echo ${ZONE} ${ZONE}'",)
+    assert settings.checks["a"] == settings.notify.urls[0] == "exec:sh -c 'echo ${ZONE} ${ZONE}'"
     assert settings.tags == {"a": "${ZONE}", "b": "${ZONE}"}
 
 
@@ -245,9 +245,9 @@ def test_the_name_of_an_existing_file_is_not_split() -> None:
 
 
 def test_only_commands_are_left_unexpanded() -> None:
-    text = 'notify.urls = "http://chat/${ZONE} exec:echo ${ZONE}"\ntags.a = "exec:${ZONE}"'
+    text = 'notify.urls = "http://chat/${ZONE} exec:sh -c ${ZONE}"\ntags.a = "exec:${ZONE}"'
     settings = load_settings(write("a.toml", text))
-    assert settings.notify.urls == ("http://chat/b", "exec:echo ${ZONE}")
+    assert settings.notify.urls == ("http://chat/b", "exec:sh -c ${ZONE}")
     assert settings.tags == {"a": "exec:b"}
 
 

@@ -369,7 +369,7 @@ def test_a_file_that_cannot_be_written_is_one_line(tmp_path: Path) -> None:
     ("args", "error"),
     [
         (["--exec", "no-such-program -x"], "argument --exec: program not found: no-such-program"),
-        (["--exec", "a 'b"], "argument --exec: No closing quotation"),
+        (["--exec", "a 'b"], "argument --exec: no closing quotation in the program's arguments"),
         (["--validate", "no-such-program"], "argument --validate: program not found: no-such-program"),
         (
             ["--validate", "true", "--output", "-"],

@@ -1,4 +1,4 @@
-"""A command that needs a shell causes a warning, however it reaches the program."""
+"""A command that needs a shell is refused, however it reaches the program."""
 
 import pytest
 
@@ -9,15 +9,15 @@ HIDDEN_FORM = "sh -c 'YOUR COMMAND'"  # for a command from the settings
 FORM = "sh -c 'true && false'"
 
 
-def test_a_node_warns_at_start_up_on_set_and_on_reload(spawn, tmp_path):
+def test_a_running_node_refuses_it_on_set_and_on_reload(spawn, tmp_path):
     file = tmp_path / "gossipd.toml"
-    file.write_text('[checks.db]\nrun = "exec:true && false"\n')
+    file.touch()
     node = spawn(Node, free_ports(1)[0], "--config", str(file))
-    assert node.wait_event("config_warning")[0]["reason"].endswith(f"exec:{HIDDEN_FORM}")
-    (warning,) = [line for line in node.ask("set notify.urls exec:cat -;true") if line.startswith("warning")]
-    assert warning.endswith(f"exec:{HIDDEN_FORM}")
+    assert HIDDEN_FORM in str(node.ask("set notify.urls exec:cat -;true")[0])
     file.write_text('[hooks]\nrun = ["user=true && false"]\n')
-    assert node.ask("reload")[-1].endswith(f"user={HIDDEN_FORM}")
+    assert HIDDEN_FORM in " ".join(node.ask("reload"))
+    changed = " ".join(node.ask("set --changed"))
+    assert "hooks.run" not in changed and "notify.urls" not in changed
 
 
 @pytest.mark.parametrize(
@@ -30,7 +30,7 @@ def test_a_node_warns_at_start_up_on_set_and_on_reload(spawn, tmp_path):
     ],
     ids=lambda arguments: arguments[0],
 )
-def test_subcommands_warn(arguments, tmp_path):
+def test_subcommands_refuse_it(arguments, tmp_path):
     done = launch.run([*GOSSIPD, *arguments], env=environment(tmp_path), cwd=tmp_path)
     expected = HIDDEN_FORM if "--set" in arguments else FORM
-    assert expected in done.stdout + done.stderr
+    assert done.returncode == 2 and expected in done.stderr
