@@ -22,7 +22,7 @@ from gossip.ops.deploy import DeployError
 _REPLY_TIMEOUT_S: Final = 5.0
 _RETRY_S: Final = 1.0  # between two runs of a starting check
 _CONFIRM_S: Final = 3.0  # enough for the node to retry a check that has failed once
-_POLL_INTERVAL_S: Final = 0.1
+_POLL_INTERVAL_S: Final = 0.25
 
 
 def list_checks_to_watch(settings: Settings) -> dict[str, CheckSettings]:

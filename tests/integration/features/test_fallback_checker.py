@@ -99,7 +99,6 @@ def site(start, tmp_path, monkeypatch):
 
 def test_checks_run_only_while_the_node_is_gone(site):
     site.assert_no_requests()
-    site.app.status = 302
     site.crash_web()
     with serving_http(site.lb) as port:
         assert 'gossipd_service_fallback_instances{service="shop"} 1.0' in get(port, "/metrics").body
