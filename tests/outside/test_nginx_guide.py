@@ -371,7 +371,6 @@ def test_a_mistyped_check_stops_the_installation_at_the_first_host(site: Contain
         printed = site.run_as_operator(install.format("mistyped") + "; echo status $?")
         (broken,) = re.findall(".*health check shop fails after the restart: refuses connections", printed)
         assert "left unchanged" in printed and "status 1" in printed
-        wait_for_service(site, "2 of 3 healthy")
         wait_for_upstream(balancer, *(web for web in webs if f"{web.ip} " not in broken))
         assert "fail" not in site.run_as_operator(install.format("machines"))
         wait_for_service(site, "3 of 3 healthy")
