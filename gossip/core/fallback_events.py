@@ -13,7 +13,7 @@ class MemberPresumed(Event, name="member_presumed", module="membership"):
     """Discovery has changed its view of a member that died while this node had lost all its peers.
 
     `presumed` is "healthy" while the node is still losing members, "unsure" while discovery falls back to the
-    member, and "dead" once the node is in touch with a peer again and has not found the member.
+    member, and "dead" once it no longer does, as when the node is in touch again but has not found it.
     """
 
     member: Address

@@ -334,7 +334,7 @@ class Node:
         self._broadcaster.limiter.expire(now.mono)
         self._indirect_probes.expire(now.mono)
         out.events += self.membership.expire(now)
-        out.events += self.membership.presumed.tick(now.mono, self.membership.hears_a_neighbour)
+        out.events += self.membership.presumed.tick(now.mono)
         clock_went_back = self.local_record.incarnation_ms > self._local.max_incarnation_ms(now)
         if self._local.needs_refresh or clock_went_back:
             self._broadcaster.announce(out, now)

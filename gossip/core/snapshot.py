@@ -307,6 +307,7 @@ def restore_snapshot(
         if (last := tombstone.record) and last.is_leaving and local_node.verify(last.line, last.key):
             tombstone.record_at_removal = last
     membership.hosts.resume()
+    membership.presumed.resume()
     for identity in snapshot.forgotten or ():
         membership.hosts.forget(identity)
     if snapshot.forgotten is None:

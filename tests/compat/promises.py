@@ -297,6 +297,7 @@ def running() -> Offer:
         own = settings(
             hooks__run=json.dumps([f"{on}={hook}" for on in ON]),
             notify__urls=json.dumps([tell]),
+            notify__problems="false",  # on a slow host, the empty service would cause the first alert
             checks__web="exec:false",
             health__every_s=0.5,
             health__keep_ill="true",

@@ -7,13 +7,13 @@ from tests.compat.released_version import PREVIOUS, run_there
 BUILD = """
 from gossip import FailingCheck, Member, MemberJoined
 from gossip.client.members import Tags
-from gossip.core.views.selection import AVAILABLE, Policy, Service
+from gossip.core.views.selection import Availability, Impairment, Policy, Service, Tier
 
 member = Member(
     "10.0.0.7:5001",
     tags=Tags(role="web"),
     failing=(FailingCheck("web", "HTTP 503"),),
-    availability=AVAILABLE.with_drain(),
+    availability=Availability(problems=(Impairment(Tier.DRAINED),)),
     policy=Policy(services=(Service("shop", (("role", "web"),)),)),
 )
 event = MemberJoined(member)

@@ -18,14 +18,16 @@ from gossip.common.util.password_redaction import redact_passwords
 _QUOTED: Final = r"""'[^']*'|"(?:\\.|[^"\\])*"|\\."""
 _WORD: Final = re.compile(rf"(?:{_QUOTED}|[^ \t\r\n])+", re.DOTALL)
 _QUOTED_PART: Final = re.compile(_QUOTED, re.DOTALL)
-_VARIABLE: Final = r"\$(?=\{[A-Za-z_])|(?:^|(?<=[=:/@])|(?<=^-\w))\$(?=[A-Za-z_])"  # but not in `pa$word`
+# A variable, but not the `$` in `pa$word`.
+_VARIABLE: Final = r"\$(?=\{[A-Za-z_]|GOSSIPD_|SERF_)|(?:^|(?<=[=:/@])|(?<=^-\w))\$(?=[A-Za-z_])"
 _OPERATOR: Final = re.compile(rf"\|\|?|&&?|;|[<>]{{1,2}}|\$\(|`|{_VARIABLE}")
 # `a=1&b=2`, `host=db;port=1`, `/page?a&b` and `http://host/$metadata`.
 _TEXT_IN_WORD: Final = r"(?<=[^&;])[&;](?=[\w.$%\[\]-]+=)"
 _TEXT_IN_URL: Final = r"(?<!&)&(?=\w)|(?<=\w/)\$(?=[a-z])"
-# Double quotes keep operators from a shell, but not these. Elsewhere in the text, a `$` may be anything.
+# Double quotes keep operators from a shell, but not these. Any other `$` may be text, as awk's `$NF` is.
 _EXPANSION_IN_QUOTES: Final = re.compile(
-    r'"(?:\$(?:\(|\{[A-Za-z_]|[A-Z_]{2})|(?:\\.|[^"\\])*?\$\{?(?:GOSSIPD|SERF)_)'
+    r'"(?:\$(?:\(|\{[A-Za-z_]|[A-Z_]{3})'
+    r'|(?:\\.|[^"\\])*?(?:\$(?:\{[A-Z]|GOSSIPD_|SERF_)|[ =:/@]\$[A-Z_]{3}))'
 )
 _HOME_IN_PROGRAM: Final = re.compile(r'^"?\$(?:HOME|\{HOME\})(?=/)')  # `expand_path` expands it
 _SHELL: Final = re.compile(r"(?:a|ba|da|k|z)?sh|su|runuser|flock|ssh|check_by_ssh")
@@ -94,6 +96,8 @@ def _is_argument(word: str, before: Sequence[str], after: Sequence[str]) -> bool
         return True  # for find
     if word in ("|", ";", "&"):  # as in `cut -d ; -f 1`: no command begins with a dash
         return bool(after) and after[0].startswith("-")
+    if any(each.startswith("-") for each in after):  # as in `pgrep nginx|wc -l`
+        return False
     return operands[-1] in _PATTERN_TOOLS and bool(_ALTERNATIVES.fullmatch(word))
 
 
@@ -102,7 +106,8 @@ def _find_syntax_in_word(word: str, before: Sequence[str]) -> str:
     unquoted = _QUOTED_PART.sub("''", _mask_text(word, "_"))
     if operator := _OPERATOR.search(unquoted):
         return operator[0]
-    if any(_SHELL.fullmatch(basename(each)) for each in before):
+    has_shell = any(_SHELL.fullmatch(basename(each)) for each in before)
+    if has_shell and any(re.fullmatch(r"-\w*[cC]|--command", each) for each in before):
         return ""
     if any(map(_EXPANSION_IN_QUOTES.match, _QUOTED_PART.findall(word))):
         return "$"

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from gossip.common.control.client import LIVE_STATUSES
-from gossip.core.views.selection import Fallback, Policy, read_services
+from gossip.core.views.selection import Fallback, Policy, read_policy
 
 _DEFAULT_POLICY: Final = Policy()
 
@@ -120,4 +120,4 @@ def _read_policy(row: Mapping[str, Any]) -> Policy:
     stated = row.get("discovery")
     if not stated:
         return _DEFAULT_POLICY
-    return Policy(stated["keep_ill"], stated["fail_open"], read_services(row.get("services", {})))
+    return read_policy(stated, row.get("services", {}), only_unsure=row.get("only_unsure", False))

@@ -360,10 +360,10 @@ def format_health_change(change: MemberUnhealthy | HistoryEntry, *, plural: bool
     return "; ".join(parts)
 
 
-def describe_remaining_traffic(members: Sequence[MemberView]) -> str:
+def describe_remaining_traffic(members: Sequence[MemberView], presumed: Sequence[MemberView] = ()) -> str:
     """Say what happens to the services that no other host offers, or return "" if there are none.
 
-    `members` are the live members as a drained node lists them.
+    `members` are the live members as a drained node lists them. `presumed` are dead ones that it may list.
     """
     own = next(view for view in members if view.is_own)
     unserved = find_unserved(list_services(own.tags), members, Policy())
@@ -373,7 +373,7 @@ def describe_remaining_traffic(members: Sequence[MemberView]) -> str:
     policy = find_policy(members)
     if policy.keep_ill:
         effect = "this host still gets that traffic"
-    elif any(select(members, each, policy) for each in unserved):
+    elif any(select([*members, *presumed], each, policy) for each in unserved):
         effect = "only unhealthy hosts get that traffic"
     else:
         effect = "service discovery returns no host"

@@ -100,6 +100,8 @@ def advise_on_lost_nodes(report: ServiceReport, hosts: Iterable[MemberView]) -> 
     conditions = {each.health for each in report.instances} | report.former.keys()
     if report.healthy or not conditions or conditions - {"left", "dead"}:
         return ""
+    if report.listed:
+        return "start gossipd on these hosts, or repair the connection to its port"
     return (
         "start gossipd on these hosts; without it, an instance is listed only while it passes "
         f"services.{report.name}.fallback_check"

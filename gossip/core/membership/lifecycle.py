@@ -11,7 +11,7 @@ are retried at once. Methods return the events that they cause.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from math import inf
 from random import Random
@@ -22,6 +22,7 @@ from gossip.core.detection.congestion import BUSY_REASONS
 from gossip.core.detection.failure_detector import FailureDetector
 from gossip.core.detection.flapping import FlapDetector
 from gossip.core.effects import Instant
+from gossip.core.fallback_events import MemberPresumed
 from gossip.core.host import DisplacedHost, HostId
 from gossip.core.membership.candidates import Candidates
 from gossip.core.membership.descriptions import DescriptionEvents, record_name
@@ -86,7 +87,7 @@ class Membership:
         self.candidates = Candidates(settings, self.table)
         self.tombstones = Tombstones(settings, rng)
         self.hosts = Hosts(settings, self.table, self.tombstones, self)
-        self.presumed = PresumedHosts(self.table, self.tombstones)
+        self.presumed = PresumedHosts(self.table, self.tombstones, self._iter_heard_neighbours)
         self.restored: dict[Address, None] = {}  # the members that are RESTORED
         self.detector = FailureDetector(settings, rng)
         self.flapping = FlapDetector()
@@ -138,11 +139,14 @@ class Membership:
         self._remove(address, before, state)
         if state in MEMBERS:
             return self._add_member(before, details, now, has_replied=transition.evidence is Evidence.REPLY)
+        events: list[ev.Event] = []
+        if isinstance(before, Tombstone) and before.is_presumed:
+            events.append(MemberPresumed(address, "dead"))
         if state in TOMBSTONES:
-            return self._add_tombstone(address, before, state, details, now, is_flap=is_flap)
+            events += self._add_tombstone(address, before, state, details, now, is_flap=is_flap)
         if state in CANDIDATES:
             self.candidates.add(Candidate(address, state))
-        return []
+        return events
 
     def _remove(self, address: Address, before: Peer | None, state: MemberState) -> None:
         """Remove an address's object before it enters `state`, and notify the components that track it."""
@@ -220,8 +224,8 @@ class Membership:
         if state is MemberState.BANNED:  # nothing brings its first retry forward
             tombstone.early_retry_from = tombstone.reported_retry_from = tombstone.retry_at
         events = self.hosts.follow_up_removal(tombstone, now)
-        if tombstone.has_died and (len(self.table) == 0 or self._is_isolated()):
-            events += self.presumed.add(tombstone)
+        if tombstone.has_died:
+            events += self.presumed.observe_death(tombstone, self._count_failing)
         tombstone.is_flap = is_flap
         return events + self._count_flap(address, now) if is_flap else events
 
@@ -506,16 +510,19 @@ class Membership:
 
     def hears_a_neighbour(self) -> bool:
         """Return whether a stream is open with a peer that is neither suspected nor dead."""
-        return any(
-            not self.detector.has_open_suspicion(peer) and peer not in self.tombstones
-            for peer in self._neighbours()
-        )
+        return any(self._iter_heard_neighbours())
+
+    def _iter_heard_neighbours(self) -> Iterator[Address]:
+        for peer in self._neighbours():
+            if not self.detector.has_open_suspicion(peer) and peer not in self.tombstones:
+                yield peer
 
     def _is_isolated(self) -> bool:
         """Return whether several members and all neighbours fail at once: the fault is probably here."""
-        if self.hears_a_neighbour():
-            return False
-        return len(self.tombstones.latest_lost()) + self.detector.open_suspicion_count > 1
+        return not self.hears_a_neighbour() and self._count_failing() > 1
+
+    def _count_failing(self) -> int:
+        return len(self.tombstones.latest_lost()) + self.detector.open_suspicion_count
 
     def count_recent_losses(self) -> int:
         """Return the number of members lost in the latest outage, plus the current suspects."""

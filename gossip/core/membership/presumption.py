@@ -3,7 +3,8 @@
 A node whose gossip port is blocked sees every peer die, and cannot tell that from a real outage. If service
 discovery believed those deaths, one firewall rule would empty a load balancer whose servers all work. So a
 death counts for discovery only if this node still hears a neighbour. Otherwise the host is *presumed*, until
-the node has been in touch with some peer for long enough to have found the host again.
+the node has been in touch with some peer for long enough to have found the host again. A node on this host,
+such as a program's own, says nothing about the network, and so does not vouch for the death of another host.
 
 Only discovery reads this. The member table, hooks and alerts treat such a host like any other dead one.
 Times are monotonic seconds.
@@ -11,7 +12,7 @@ Times are monotonic seconds.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from math import inf
 from typing import Literal
 
@@ -19,7 +20,8 @@ from gossip.core.events import Event
 from gossip.core.fallback_events import MemberPresumed
 from gossip.core.membership.table import MemberTable
 from gossip.core.membership.tombstones import Tombstones
-from gossip.core.peers import Tombstone
+from gossip.core.peers import Member, Tombstone
+from gossip.core.wire.address import Address
 
 # How discovery treats a presumed host: like a healthy one, or only as a last resort.
 Presumption = Literal["healthy", "unsure"]
@@ -28,46 +30,70 @@ _SETTLING_S = 10.0  # the time needed to find live members again after a partiti
 
 
 class PresumedHosts:
-    """Decide how, and for how long, discovery lists the hosts whose tombstones have `is_presumed`."""
+    """Decide how, and for how long, discovery lists the hosts whose tombstones have `is_presumed`.
 
-    def __init__(self, table: MemberTable, tombstones: Tombstones) -> None:
+    `list_heard` yields the peers that have an open stream and are not suspected.
+    """
+
+    def __init__(
+        self, table: MemberTable, tombstones: Tombstones, list_heard: Callable[[], Iterable[Address]]
+    ) -> None:
         self._table = table
         self._tombstones = tombstones
-        self._may_have_hosts = True  # the snapshot may have had some
-        self._lost_at = -inf  # the latest death of a presumed host
+        self._list_heard = list_heard
+        self._latest: Tombstone | None = None  # of the presumed hosts, if there are any
         self._in_touch_since = inf
         self.presumption: Presumption = "unsure"
 
-    def add(self, tombstone: Tombstone) -> list[Event]:
-        """Presume a host that has just died while this node heard no neighbour.
+    def resume(self) -> None:
+        """Continue with the tombstones that were restored from a snapshot."""
+        self._latest = max(self._list_hosts(), key=lambda tombstone: tombstone.since, default=None)
+
+    def observe_death(self, tombstone: Tombstone, count_failing: Callable[[], int]) -> list[Event]:
+        """Presume a host that has just died, if it was the last peer or all neighbours fail with it.
 
         A node that is cut off loses its members a few at a time. If those that it has not yet probed ranked
         higher meanwhile, the last of fifty servers would get the traffic of all.
         """
-        self._may_have_hosts = True
-        self._lost_at = tombstone.since
+        if self._hears_other_host(tombstone):
+            return []
+        has_peers = any(self._iter_other_hosts(tombstone))
+        if has_peers and count_failing() < 2:  # a node need not have streams
+            return []
+        self._latest = tombstone
         self._in_touch_since = inf
-        events = self._set_presumption("healthy" if len(self._table) else "unsure")
+        events = self._set_presumption("healthy" if has_peers else "unsure")
         tombstone.is_presumed = True
         return events
 
-    def tick(self, now: float, hears_a_neighbour: Callable[[], bool]) -> list[Event]:
+    def tick(self, now: float) -> list[Event]:
         """Notice that the node is in touch with a peer again, and a while later believe the deaths."""
-        if not self._may_have_hosts:
+        if (latest := self._latest) is None:
             return []
-        members = self._table.members.values()
-        if hears_a_neighbour() or any(member.alive_at > self._lost_at for member in members):
+        peers = [*self._iter_other_hosts(latest)]
+        if self._hears_other_host(latest) or any(each.alive_at > latest.since for each in peers):
             self._in_touch_since = min(self._in_touch_since, now)
-        elif members and self._in_touch_since == inf:
+        elif peers and self._in_touch_since == inf:
             return []
         if now < self._in_touch_since + _SETTLING_S:
             return self._set_presumption("unsure")
-        self._may_have_hosts = False
+        self._latest = None
         hosts = self._list_hosts()
         for tombstone in hosts:
             tombstone.is_presumed = False
             self._table.changes.mark(tombstone.address)
         return [MemberPresumed(tombstone.address, "dead") for tombstone in hosts]
+
+    def _proves_network(self, peer: Address, lost: Tombstone) -> bool:
+        """Return whether contact with `peer` shows that this node could have reached the lost host too."""
+        own_ip = self._table.local_record.address.host
+        return peer.host != own_ip or lost.address.host == own_ip
+
+    def _hears_other_host(self, lost: Tombstone) -> bool:
+        return any(self._proves_network(peer, lost) for peer in self._list_heard())
+
+    def _iter_other_hosts(self, lost: Tombstone) -> Iterable[Member]:
+        return (each for each in self._table.members.values() if self._proves_network(each.address, lost))
 
     def _set_presumption(self, presumption: Presumption) -> list[Event]:
         """Return an event for each presumed host if `presumption` is new. It brings clients the new row."""

@@ -150,7 +150,8 @@ class FallbackResults:
         A failing fallback check knows better, and counts like a failing check of the host itself.
         """
         is_reused = tombstone.has_stranger or tombstone.address in self._membership.reused_addresses
-        if is_reused or view.displaced or view.drained is not None or not self._needs_check(tombstone):
+        may_be_stranger = is_reused or view.displaced or view.abandoned_services
+        if may_be_stranger or view.drained is not None or not self._needs_check(tombstone):
             return view
         scopes = list_failed_scopes(tombstone.record.actual_health if tombstone.record else None)
         failed = [each.port_tags for each in self.services if each.name in (view.fallback_failed or ())]

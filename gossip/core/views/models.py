@@ -20,7 +20,14 @@ from gossip.core.membership.presumption import Presumption
 from gossip.core.membership.tombstones import TombstoneStatus
 from gossip.core.views.check_rules import is_only_starting
 from gossip.core.views.provenance import ProvenanceEntry
-from gossip.core.views.selection import Availability, Fallback, Policy, find_availability, read_services
+from gossip.core.views.selection import (
+    Availability,
+    Fallback,
+    Policy,
+    find_availability,
+    read_policy,
+    read_services,
+)
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import Binding
 from gossip.core.wire.entry import Entry
@@ -77,7 +84,7 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     excused: tuple[str, ...] = ()  # the names in `failing` that cause no alert yet, because they are starting
     unconfirmed: bool = False  # whether only this node's snapshot knows of it
     displaced: bool = False  # whether another host has its address now, so that two rows may share `address`
-    discovery: Mapping[str, Any] | None = None  # the node's `Policy`; only in its own row
+    discovery: Mapping[str, bool] | None = None  # the node's `Policy`; only in its own row
     services: Mapping[str, Mapping[str, Any]] | UnsetType = UNSET  # its [services], if any; only there too
     certified: Binding | UnsetType = UNSET  # what its certificate binds, if anything
     successor: str | UnsetType = UNSET  # the address at which a former member returned, or was replaced
@@ -91,6 +98,7 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     restarted: bool | UnsetType = UNSET  # true if it is `starting` after a restart of gossipd alone
     # Only for a dead member whose probes time out: whether its host still accepts them, if that is known.
     accepts_connections: bool | UnsetType = UNSET
+    only_unsure: bool | UnsetType = UNSET  # true beside `discovery` if `health.fail_open` is "unsure"
     presumed: Presumption | UnsetType = UNSET  # only for a dead member that discovery may still list
 
     @cached_property
@@ -280,7 +288,9 @@ def round_seconds(value: float | None) -> float | None:
 def find_policy(members: Iterable[MemberView]) -> Policy:
     """Return the discovery policy of the node that listed these members."""
     own = next((view for view in members if view.is_own), MemberView(""))
-    return Policy(**(own.discovery or {}), services=read_services(own.services or {}))
+    if own.discovery is None:
+        return Policy(services=read_services(own.services or {}))
+    return read_policy(own.discovery, own.services or {}, only_unsure=bool(own.only_unsure))
 
 
 def filter_former_members(rows: Iterable[MemberView]) -> list[MemberView]:

@@ -172,7 +172,8 @@ class NodeViews:
             usable = _is_in_service(own) or keep_unhealthy
             fields = {"learned_from": "self", "is_own": True, "usable": usable, **_record_fields(own)}
             fields["certified"] = self._local.binding or UNSET
-            fields["discovery"] = {"keep_ill": keep_unhealthy, "fail_open": self.policy.fail_open}
+            fields["discovery"] = {"keep_ill": keep_unhealthy, "fail_open": bool(self.policy.fail_open)}
+            fields["only_unsure"] = self.policy.fail_open == "unsure" or UNSET
             if services := self.policy.services:
                 fields["services"] = {
                     each.name: {

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 DEPARTED_S: Final = 10.0  # how long a member that left may still be returned; enough to restart gossipd
 _ROLE_TAG: Final = "role"
 _METRICS_TAG: Final = "metrics"  # the port that Prometheus scrapes, in the samples
+_WITHOUT_PORT: Final = ("",)  # a scope that no check can have: every query that names no port
 _LOWEST_PORT: Final = 21  # FTP's; a tag with a lower number is a rack, a shard or a version
 
 # The instances of a host that are listed only by a fallback check: their port tags, by service.
@@ -192,8 +193,25 @@ class Query(NamedTuple):
         """Return whether an impairment with this scope counts, for a matching member that has these tags."""
         if affects is None:
             return True
+        if affects == _WITHOUT_PORT:
+            return not self.port_tags
         names = [*self.port_tags, *(name for name, _ in self.tags)]
         return any(is_tag_in_scope(name, tags.get(name, ""), affects) for name in names)
+
+
+def narrow_to_instance(
+    impairments: Iterable[Impairment], query: Query, tags: Mapping[str, str]
+) -> Iterator[Impairment]:
+    """Yield a host's impairments as they apply to its instance for `query`, whatever further filters follow.
+
+    Those that affect `query` are widened to every query. The others keep their scopes, because a further
+    filter may name them.
+    """
+    for each in impairments:
+        if query.is_affected(each.affects, tags):
+            yield Impairment(each.tier)
+        elif each.affects != _WITHOUT_PORT:
+            yield each
 
 
 def build_query(tags: Mapping[str, str], port_tag: str | None = None) -> Query:
@@ -304,6 +322,14 @@ def read_services(tables: Mapping[str, Mapping[str, Any]]) -> tuple[Service, ...
     )
 
 
+def read_policy(
+    discovery: Mapping[str, bool], services: Mapping[str, Mapping[str, Any]], *, only_unsure: bool
+) -> Policy:
+    """Return the policy that a node states in these fields of its own row."""
+    fail_open: FailOpen = "unsure" if only_unsure else discovery["fail_open"]
+    return Policy(discovery["keep_ill"], fail_open, read_services(services))
+
+
 class Condition(CheckReport[Check], Protocol):
     """The fields of a `MemberView` or `MemberRow` that decide its availability."""
 
@@ -395,7 +421,7 @@ def find_availability(view: Condition) -> Availability:
 
 
 def _add_host_impairment(impairments: list[Impairment], tags: Mapping[str, str]) -> tuple[Impairment, ...]:
-    """Return `impairments`, and one for the whole host if their scopes cover all its ports.
+    """Return `impairments`, and one for all queries without a port if their scopes cover every port.
 
     A check with `affects = ["http"]` does not count for the query `role=web`. But if the host has no other
     port, then nothing works on it, and that query must not return it.
@@ -408,7 +434,7 @@ def _add_host_impairment(impairments: list[Impairment], tags: Mapping[str, str])
     best = min(tiers, default=Tier.HEALTHY)
     if best is Tier.HEALTHY:
         return tuple(impairments)
-    return (*impairments, Impairment(best))
+    return (*impairments, Impairment(best, _WITHOUT_PORT))
 
 
 def _find_impairments(view: Condition) -> Iterator[Impairment]:

@@ -19,6 +19,7 @@ from gossip.core.views.selection import (
     Service,
     Tier,
     find_tier,
+    narrow_to_instance,
     select,
 )
 
@@ -78,25 +79,14 @@ def list_instances(
     for member in members:
         for tag, query in queries.items():
             if query.matches(member.tags) and service.accepts_certified(member.certified_tags):
-                availability = _apply_scopes(member, query)
+                impairments = narrow_to_instance(member.availability.problems, query, member.tags)
+                availability = member.availability._replace(problems=tuple(impairments))
                 is_fallback = tag in (read_fallback(member) or {}).get(service.name, ())
                 if is_fallback:
                     availability = availability._replace(base=Tier.HEALTHY)
                 port = int(member.tags[tag]) if tag else 0
                 instances.append(Instance(member, tag, port, availability, is_fallback))
     return instances
-
-
-def _apply_scopes(member: Selectable, query: Query) -> Availability:
-    """Return a member's availability, with each problem that affects `query` widened to every query.
-
-    The other problems keep their scopes, because a further filter may name them.
-    """
-    widened = (
-        each._replace(affects=None) if query.is_affected(each.affects, member.tags) else each
-        for each in member.availability.problems
-    )
-    return member.availability._replace(problems=tuple(widened))
 
 
 def select_instances(

@@ -22,7 +22,7 @@ The tag also carries the node's announced problems, which are not part of its he
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import product
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote_plus
@@ -126,17 +126,22 @@ class _Row(NamedTuple):
     scope: tuple[str, ...] | None = None
 
 
-def find_unmatched_items(affects: Sequence[str], tags: Iterable[tuple[str, str]]) -> list[str]:
+def find_unmatched_items(affects: Sequence[str], tags: Collection[tuple[str, str]]) -> list[str]:
     """Return the items of a check's scope that name none of a host's `tags`. Case is ignored, as in DNS.
 
-    `role=web` and `role=api` are alternatives, as in a file that several hosts share, so one match is enough.
+    `role=cache` is no typo on a host of another role if a further item matches, as in a file that several
+    hosts share.
     """
     items = {item.lower() for item in affects}
-    matched = {name.lower() for name, value in tags if {name.lower(), f"{name}={value}".lower()} & items}
-    return [item for item in affects if item.partition("=")[0].lower() not in matched]
+    if not any({name.lower(), f"{name}={value}".lower()} & items for name, value in tags):
+        return [*affects]
+    names = {name.lower() for name, _ in tags}
+    return [item for item in affects if item.partition("=")[0].lower() not in names]
 
 
-def resolve_scope(affects: tuple[str, ...] | None, tags: Iterable[tuple[str, str]]) -> tuple[str, ...] | None:
+def resolve_scope(
+    affects: tuple[str, ...] | None, tags: Collection[tuple[str, str]]
+) -> tuple[str, ...] | None:
     """Return what a check affects on a host with these tags: None, the whole host, if an item is unmatched.
 
     With `htpp` for `http`, no query would name the item, and the service would get traffic while it is down.

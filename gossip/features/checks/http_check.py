@@ -106,7 +106,10 @@ class HttpCheck:
     def _is_login_prompt(self, url: SplitResult, status: int) -> bool:
         """Return whether a redirect has led to a page that works, but wants credentials."""
         is_withheld = bool(self._private_headers) and _find_origin(url) not in self._own_origins
-        return bool(self._progress.detour) and (status == 401 or (status == 403 and is_withheld))
+        has_credentials = "authorization" in map(str.lower, self._private_headers)
+        if not self._progress.detour:
+            return False
+        return status in (401, 403) if is_withheld else status == 401 and not has_credentials
 
     def _send(self, method: str, url: SplitResult) -> Response:
         """Send one request, read a small response to its end, and keep its cookies."""

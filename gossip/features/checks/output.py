@@ -20,7 +20,9 @@ _NOISE = re.compile(
     r"\b[Ww]arning(:|\])|^(  |\++ |Traceback \(|--\d|Resolving |Connecting to .*(connected\.|\))$)|--:--:--"
 )
 # A plugin's status line, by its guidelines `SERVICE STATUS: text`. Some plugins omit the service.
-_PLUGIN_WARNING = re.compile(r"(?P<service>(?:[A-Z][\w./-]*:? ){0,3})\[?WARNING\]?(?P<separator>:| -| |$)")
+_PLUGIN_WARNING = re.compile(
+    r"(?P<service>(?:[A-Z][\w./-]*:? ){0,3})\[?WARNING\]?(?P<separator>:(?!\S)| -| |$)"
+)
 _PLUGIN_NAME = re.compile(r"(?:^|/)check_\w+(?:\.pl)?(?: |$)|/(?:nagios|monitoring)[/-]plugins/")
 _ERROR = re.compile(r"\b(?:ERROR|FATAL|CRITICAL)\b|(?i:error:|fatal:)|^Traceback \(", re.MULTILINE)
 
@@ -56,10 +58,11 @@ def is_plugin_warning(output: str, program: Sequence[str]) -> bool:
     rest = _COLOUR.sub("", output).partition(line)[2].strip()
     if _ERROR.search(status["service"]) or _ERROR.search(rest):
         return False
-    if status["service"].isupper() and status["separator"] != " ":
-        return True
-    has_plugin_form = status["separator"] == " -" or re.search(DATA_WITHOUT_THRESHOLDS, line)
-    return not rest and bool(has_plugin_form or any(map(_PLUGIN_NAME.search, program)))
+    is_plugin = bool(re.search(DATA_WITHOUT_THRESHOLDS, line) or any(map(_PLUGIN_NAME.search, program)))
+    has_status_line = status["service"].isupper() and status["separator"] != " "
+    if rest:  # as after "DEPRECATION WARNING: …", the real failure may follow
+        return has_status_line and (is_plugin or status["separator"] == " -")
+    return has_status_line or is_plugin or status["separator"] == " -"
 
 
 def _failure_line(output: str) -> str:

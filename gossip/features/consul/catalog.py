@@ -2,8 +2,9 @@
 
 Each member is a Consul node with the check `serfHealth`, which is critical once the member is dead. Each
 instance has one more check, which passes if the selection rule returns the instance, unless the host itself
-reports a failure or a drain. A client that filters by checks therefore gets the same instances as one that
-asks for `?passing`. For the same reason, `serfHealth` passes for a lost host that discovery still lists.
+reports a failure or a drain. For the same reason, `serfHealth` passes beside an instance that a fallback
+check lists. A presumed host may be alive or dead, so both its checks warn while it is listed: Traefik goes
+on using such an instance, and `?passing` returns it.
 
 Methods that take an `index` put it into the `ModifyIndex` of each object.
 """
@@ -17,7 +18,7 @@ from uuid import NAMESPACE_URL, uuid5
 from gossip.common.presentation.service_report import InstanceReport, report_service
 from gossip.common.util.slices import in_slices
 from gossip.core.views.models import MemberView
-from gossip.core.views.selection import is_discoverable, is_in_catalog, is_present
+from gossip.core.views.selection import is_in_catalog, is_present
 from gossip.server.directory import ALL_HOSTS, ALL_SERVICES, Directory, Index, Topic
 from gossip.version import __version__
 
@@ -76,7 +77,7 @@ class Catalog:
                 ],
             }
             for each in self._find_instances(name, tags)
-            if _is_passing(each) or not only_passing
+            if _judge_instance(each) != "critical" or not only_passing
         ]
 
     def list_checks(self, index: int) -> list[Json]:
@@ -147,12 +148,12 @@ class Catalog:
 
     def _build_node_check(self, view: MemberView, index: int, instance: InstanceReport | None = None) -> Json:
         """Return the check of a host, on its own or beside one instance."""
-        if view.presumed:
-            status, output = "passing", "unknown, because this node has lost all its peers"
-        elif is_present(view):
+        if is_present(view) and not view.presumed:
             status, output = "passing", "alive"
-        elif is_discoverable(view) and (instance is None or instance.is_fallback):
+        elif view.fallback and (instance is None or instance.is_fallback):
             status, output = "passing", f"{view.status}, but a fallback check passes"
+        elif view.presumed and (instance is None or instance.is_listed):
+            status, output = "warning", "dead, but this node has lost all its peers"
         else:
             status, output = "critical", view.status
         return {
@@ -178,7 +179,7 @@ class Catalog:
         return self._build_node_check(self._by_address[instance.member], index) | {
             "CheckID": f"service:{service_id}",
             "Name": f"Service '{name}' check",
-            "Status": "passing" if _is_passing(instance) else "critical",
+            "Status": _judge_instance(instance),
             "Output": ": ".join(filter(None, [instance.address, instance.health, instance.reason])),
             "ServiceID": service_id,
             "ServiceName": name,
@@ -186,8 +187,11 @@ class Catalog:
         }
 
 
-def _is_passing(instance: InstanceReport) -> bool:
-    return instance.is_listed and not instance.is_impaired
+def _judge_instance(instance: InstanceReport) -> str:
+    """Return the status of an instance's check."""
+    if not instance.is_listed or instance.is_impaired:
+        return "critical"
+    return "warning" if instance.health == "dead" and not instance.is_fallback else "passing"
 
 
 def _identify_node(view: MemberView) -> str:

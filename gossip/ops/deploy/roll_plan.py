@@ -14,7 +14,8 @@ from gossip.common.control.members import TemplateMember, members_from_view
 from gossip.common.control.rows import ClusterView
 from gossip.common.presentation.member_text import join_with_and
 from gossip.common.usage.selector import Selector
-from gossip.core.views.selection import Policy, find_unserved, list_services, select
+from gossip.core.views.selection import Policy, Service, find_unserved, list_services, select
+from gossip.core.views.services import list_instances, select_instances
 
 DRAIN_REASON: Final = "gossipd roll"  # `roll` undrains only hosts drained with this reason
 _RACK_TAG: Final = "rack"  # the tag that names a failure domain
@@ -176,4 +177,12 @@ def find_exposure(members: Iterable[TemplateMember], batch: Sequence[TemplateMem
             served = [service for service in offered if select([undrained], service, rule)]
             if lost := find_unserved(served, others, rule):
                 return f"no other host can take over {join_with_and([*map(str, lost)])} from {member.name}"
+        for service in policy.services:
+            if _lists_any(service, [undrained], policy) and not _lists_any(service, others, policy):
+                return f"no other host can take over service {service.name} from {member.name}"
     return ""
+
+
+def _lists_any(service: Service, members: Sequence[TemplateMember], policy: Policy) -> bool:
+    """Return whether a named service would list any of these members."""
+    return bool(select_instances(service, list_instances(service, members), policy))

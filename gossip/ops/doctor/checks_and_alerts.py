@@ -37,6 +37,13 @@ def confirm_checks_pass(
         yield Finding("ok", "health", format_count(len(checks), "check passes", "checks pass"))
 
 
+def check_redirects(redirects: Mapping[str, str]) -> Iterator[Finding]:
+    """Report the checks that pass on a redirect to another host name, which may hide a dead application."""
+    for name, redirect in redirects.items():
+        do = f"if this host serves that name, add #name=HOST to checks.{name}, so that the check follows it"
+        yield Finding("note", "health", f"health check {name} passes, but {redirect}", do)
+
+
 def check_alerts(
     settings: Settings, failing: Mapping[str, str], *, has_checks: bool, has_peers: bool, others_notify: bool
 ) -> Iterator[Finding]:

@@ -59,6 +59,7 @@ from gossip.ops.deploy import layout
 from gossip.ops.doctor.checks_and_alerts import (
     check_alerts,
     check_receivers,
+    check_redirects,
     confirm_checks_pass,
 )
 from gossip.ops.doctor.collectors import check_collectors
@@ -148,6 +149,7 @@ class RunningNodeStatus(NamedTuple):
     checks: Sequence[str] = ()  # the names of its health checks; empty for older versions
     check_results: Mapping[str, str | None] = {}  # why each check last failed, or None if it passed
     failing_receivers: Mapping[str, str] = {}  # why the latest alert to each was not delivered
+    redirected_checks: Mapping[str, str] = {}  # the redirect that each of these checks did not follow
     dead: Mapping[Address, str] = {}  # the members that it considers dead, each with the reason
     problems: Sequence[Problem] | None = None  # None for older versions, which have no such list
     setting_warnings: Sequence[str] = ()  # as `--check-config` prints them; empty for older versions
@@ -310,6 +312,7 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
         live=live,
         checks=status.get("checks", ()),
         check_results=status.get("check_results", {}),
+        redirected_checks=status.get("redirected_checks", {}),
         failing_receivers=status.get("failing_receivers", {}),
         setting_warnings=status.get("setting_warnings", ()),
         dead={Address.parse(row.address): row.blacklisted or "" for row in rows if row.status == "dead"},
@@ -430,6 +433,7 @@ def _run_tests(
     yield from (report_problem(each) for each in predicted if each.kind not in {*kinds, "open_to_all"})
     if running is not None:
         yield from confirm_checks_pass(running.checks, running.check_results, problems)
+        yield from check_redirects(running.redirected_checks)
         yield from report_fallback_failures(running.fallback_failures)
         yield from check_alerts(
             settings,

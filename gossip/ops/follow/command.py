@@ -326,7 +326,7 @@ class Follower:
                 f"{view.own.address} is joining: {why_incomplete}; {self._args.output} is left unchanged"
             )
         self._known = {row.address for row in view.peers}  # the node may return at another address
-        self._known |= {row.address for row in view.rows if row.fallback}
+        self._known |= {row.address for row in view.rows if row.fallback or row.presumed}
         self._without_list_since = inf
         self._marker.set_problem(Stage.CONNECT, "")
 

@@ -47,7 +47,7 @@ def format_notice(event: events.Event, view_of: Callable[[Address], MemberView])
         return style_event_line(event, f"{instance} is {how} by its fallback check")
     if isinstance(event, MemberPresumed) and event.presumed == "dead":  # likewise
         who = _member_label(event.member, view_of(event.member).name)
-        return style_event_line(event, f"{who} is still dead, so discovery no longer falls back to it")
+        return style_event_line(event, f"discovery no longer falls back to {who}")
     text = _member_notice(event, lambda node: _member_label(node, view_of(node).name))
     return None if text is None else style_event_line(event, text)
 

@@ -273,11 +273,14 @@ def list_drain_warnings(
     """Say which traffic a drain that is `drained_s` old does not move, as the drained node sees it."""
     tags = next(view.tags for view in members if view.is_own)
     uninformed = [view for view in tombstones if is_uninformed(view, tags, drained_s)]
-    warnings = [member_text.describe_remaining_traffic(members), describe_uninformed(uninformed)]
+    presumed = [view for view in tombstones if view.presumed]
+    warnings = [member_text.describe_remaining_traffic(members, presumed), describe_uninformed(uninformed)]
     if any(view.services for view in members if view.is_own):
         from gossip.common.presentation.service_report import describe_unserved
 
-        warnings += describe_unserved([*members, *(view for view in tombstones if view.fallback)])
+        warnings += describe_unserved(
+            [*members, *(view for view in tombstones if view.fallback or view.presumed)]
+        )
     return [each for each in warnings if each]
 
 

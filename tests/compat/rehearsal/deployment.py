@@ -33,7 +33,7 @@ dns.listen = ":{dns}"
 services.shop = {{ tags = {{ role = "web" }}, port_tag = "http" }}
 health.fail_open = false
 hooks.run = ["{hook_events}=sh {home}/hook.sh"]
-notify = {{ urls = ["{webhook}"], left_after_s = 600 }}
+notify = {{ urls = ["{webhook}"], left_after_s = 600, problems = false }}
 log.repeat_burst = 100
 log.file = "archive.jsonl"
 log.sinks = ["stdout", "file:agent.jsonl", "{collector}#gzip=no"]

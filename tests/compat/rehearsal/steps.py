@@ -57,7 +57,7 @@ def deploy(site):
     # After a faster command, consumers might see the drain and its end as one change.
     is_noticed = "grep -q member-drained hook.out && grep -q 'MemberUpdated.*unavailable' worker.out"
     command = f"cd {site.home}; until {is_noticed}; do sleep 0.2; done; echo deployed"
-    report = json.loads(site.run("roll", "role=web", "--json", "--settle-s", "0", "--", "sh", "-c", command))
+    report = json.loads(site.run("roll", "web-1", "--json", "--settle-s", "0", "--", "sh", "-c", command))
     site.statuses.append(f"{report['name']} printed {report['output']}, is_drained: {report['is_drained']}")
 
 

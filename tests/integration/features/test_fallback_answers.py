@@ -125,6 +125,9 @@ def test_a_node_that_has_lost_all_its_peers_keeps_every_list_without_a_check():
     assert [view.status for view in site.blacklist()] == ["dead", "dead"]
     assert read_lists() == before
     assert site.show()[0].endswith("0 of 2 healthy, but discovery returns 2")
+    assert "fallback_check" not in site.show()[-1]
+    instances = json.loads(site.ask_catalog("health/service/shop").replace(b",,", b",").replace(b",}", b"}"))
+    assert {check["Status"] for each in instances for check in each["Checks"]} == {"warning"}
 
 
 def test_a_failing_check_overrules_the_last_list():

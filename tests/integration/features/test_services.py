@@ -16,9 +16,14 @@ from gossip import NoService
 from gossip.client.cluster import Members
 from gossip.client.replica import Replica
 from gossip.common.config.loader import load_settings
+from gossip.core.views.models import MemberView
+from gossip.core.views.selection import Policy, Query, Service, select
+from gossip.core.views.services import list_instances, select_instances
+from gossip.core.wire.health_tags import FailingCheck
 from gossip.features.consul.catalog import Catalog
 from gossip.features.dns import DnsZone
 from gossip.features.http.pages import HttpEndpoints
+from gossip.ops.deploy.roll_plan import find_exposure, read_members
 from gossip.ops.follow.templates import Template, TemplateError
 from gossip.server.commands.registry import run_command
 from gossip.server.directory import Index
@@ -73,7 +78,7 @@ def ask_everyone(site):
     catalog = Catalog(site.directory, (Index.SERVICE, "shop"))
     passing = catalog.list_health("shop", (), 1, only_passing=True)
     everything = catalog.list_health("shop", (), 1, only_passing=False)
-    assert passing == [each for each in everything if {c["Status"] for c in each["Checks"]} == {"passing"}]
+    assert passing == [each for each in everything if "critical" not in {c["Status"] for c in each["Checks"]}]
     (report,) = json.loads(run_command(site, "services shop --json").lines[0])
     passes = sorted("{Address}:{Port}".format(**each["Service"]) for each in passing)
     listed = [each for each in report["instances"] if each["is_listed"]]
@@ -128,6 +133,24 @@ def test_the_catalog_never_calls_a_host_passing_that_has_said_no(condition, heal
     assert catalog.list_health("shop", (), 1, only_passing=True) == []
     instances = catalog.list_health("shop", (), 1, only_passing=False)
     assert [each["Checks"][1]["Status"] for each in instances] == ["critical", "critical"]
+
+
+def test_a_host_without_a_working_service_keeps_its_metrics_port():
+    failing = (FailingCheck("shop", 1, "broken", ("http",)),)
+    tags = {"role": "web", "http": "80", "metrics": "9100"}
+    host = MemberView("10.1.0.1:5001", tags=tags, failing=failing, unhealthy_reason="shop")
+    assert select([host], Query((("role", "web"),), ("metrics",)), Policy()) == [host]
+    for port_tags, count in ((("metrics",), 1), ((), 0)):
+        service = Service("any", (("role", "web"),), port_tags)
+        assert len(select_instances(service, list_instances(service, [host]), Policy())) == count
+
+
+def test_roll_keeps_the_last_host_of_a_named_service():
+    site = make_site("no-redis", "", sets=["services.shop.tags=role=web,redis="])
+    view = decode_view(site.view)
+    hosts = read_members(view)
+    refusal = find_exposure(hosts.values(), [hosts["10.1.0.1:5001"]], view.policy)
+    assert refusal == "no other host can take over service shop from 10.1.0.1:5001"
 
 
 def test_further_filters_narrow_a_service(tmp_path):

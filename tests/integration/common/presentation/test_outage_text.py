@@ -268,6 +268,7 @@ def arbitrary_host(rng: Random, number: int) -> MemberView:
 
 def test_alerts_web_ui_and_shell_agree_for_arbitrary_conditions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(show, "time", lambda: WALL)
+    monkeypatch.setattr(Node, "absent", lambda self: [])  # departures have an alert of their own
     for seed in range(300):
         rng = Random(seed)
         node = Node([arbitrary_host(rng, number) for number in rng.sample(range(2, 13), rng.randint(1, 7))])

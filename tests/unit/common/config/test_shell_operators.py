@@ -72,6 +72,11 @@ def test_the_suggested_form_does_what_was_meant(command, operator, output):
         "sh -c a; b",
         "find . -exec a {} ; ; b",
         "systemctl is-active ssh && b",
+        "touch /var/lib/gossipd/dead-$GOSSIPD_MEMBER_NAME",
+        'curl -H "Authorization: Bearer ${TOKEN}" http://h/',
+        'curl "http://127.0.0.1:$PORT/health"',
+        'bash notify.sh "$GOSSIPD_MEMBER_NAME"',
+        "pgrep -c nginx|grep -qx 4",
     ],
 )
 def test_other_commands_that_would_not_do_what_they_say_are_refused(command):
@@ -97,6 +102,7 @@ def test_other_commands_that_would_not_do_what_they_say_are_refused(command):
         "ssh -i ~/key db-1 pg_isready && test -e $HOME/up",
         "${HOME}/bin/check pa$word #ops",
         'awk "{exit $NF}" /etc/x',
+        'awk "$NF > 90 {exit 1}" /etc/x',
         "check_http -H a\n  /health\n-w 5",
         "sh -c 'a\nb'",
     ],

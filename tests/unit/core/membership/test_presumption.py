@@ -2,7 +2,10 @@
 
 import pytest
 
+from gossip.common.config.loader import load_settings
+from gossip.core.fallback_events import MemberPresumed
 from gossip.core.views.selection import Policy, Query, select
+from gossip.core.wire.address import Address
 from gossip.lab.sim.network import isolate
 from gossip.lab.sim.roster import make_node_address as address_of
 from tests.support.core.starts import StartingWorld
@@ -108,3 +111,25 @@ def test_the_list_survives_a_restart_behind_the_firewall(cut_off_for_s):
     site.kill(BALANCER)
     site.await_answer(site.restart(BALANCER, keep_snapshot=True))
     assert site.watch(30) == {frozenset(site.servers)}
+
+
+def test_a_program_on_the_same_host_is_no_sign_of_a_network():
+    site = Site(3)
+    local = Address(BALANCER.host, 6001)
+    site.add_node(load_settings(sets=[f"node.listen={local}", f"node.join={BALANCER}"]), local)
+    site.run_for(10)
+    site.network.filters.append(isolate({BALANCER, local}))
+    site.streams.watch_for_silence()
+    assert site.watch(40) == {frozenset(site.servers)}
+
+
+@pytest.mark.parametrize("command", ["block", "retire"])
+def test_clients_hear_when_the_operator_removes_a_presumed_host(command):
+    site = Site(1)
+    (server,) = site.servers
+    site.kill(server)
+    site.run_for(10)
+    balancer = site.nodes[BALANCER]
+    out = getattr(balancer.node, command)(server, site.read_clock(balancer))
+    assert MemberPresumed(server, "dead") in out.events
+    assert site.listed() == set()

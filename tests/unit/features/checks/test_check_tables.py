@@ -138,6 +138,7 @@ def failing_world(tags=None, **scopes):
     [
         (("HTTP", "role=web"), True),
         (("role=api", "role=web"), True),
+        (("http", "role=cache"), True),
         ((), True),
         (("htpp",), False),
         (("role=wbe",), False),

@@ -32,7 +32,7 @@ def run(tmp_path):
         "WARNING - load average: 4.17, 1.92, 2.91|load1=4.170;0.000;99.000;0;",
         "WARNING - TLS not supported",
         "WARNING: postfix mailq is 5 (threshold w = 1)|unsent=5;1;10;0",
-        "perl: warning: Setting locale failed.\nFILE_AGE WARNING: /x is 5 seconds old\nmore details",
+        "perl: warning: Setting locale failed.\nFILE_AGE WARNING: /x is 5 seconds old",
     ],
 )
 def test_a_warning_passes_only_with_its_own_exit_status(run, output):
@@ -50,6 +50,7 @@ def test_a_warning_passes_only_with_its_own_exit_status(run, output):
         "WARNING - retrying\ncannot connect",
         "2027-01-05 12:00:00 WARNING - cannot connect",
         "PHP WARNING: no module\nPHP Fatal error: no database",
+        "DEPRECATION WARNING: old API\ncould not connect",
         "SHOP WARNING: slow\nTraceback (most recent call last):",
         "cannot connect\nDISK WARNING - 15% free",
     ],
@@ -61,6 +62,8 @@ def test_an_ordinary_program_fails(run, output):
 def test_a_bare_warning_needs_the_name_of_a_plugin(run):
     assert run("WARNING: hi", name="check_dummy") is None
     assert run("cannot connect", name="check_dummy") == "cannot connect"
+    assert run("WARNING:root:cannot connect", name="check_db")
+    assert run("FILE_AGE WARNING: /x is old\nmore details", name="check_file_age") is None
 
 
 def test_the_warning_is_kept_for_display(run):

@@ -15,6 +15,7 @@ from gossip.core.settings import HealthSettings
 from gossip.core.wire.address import Address
 from gossip.features.checks.checker import HealthChecker
 from gossip.features.checks.runner import run_check, run_fallback_check
+from gossip.ops.doctor.checks_and_alerts import check_redirects
 from gossip.server.commands.registry import run_command
 from tests.support.fake_node import FakeNodeApi
 from tests.support.processes import DEADLINE_S, HOST, free_ports
@@ -84,6 +85,12 @@ def test_a_401_without_a_redirect_fails(serve):
     assert check(serve({"/": (401, "")}).url) == "HTTP 401"
 
 
+def test_a_401_after_a_redirect_fails_if_the_checks_own_credentials_were_rejected(serve):
+    site = serve({"/ping": (301, "/ping/"), "/ping/": (401, "")})
+    assert check(f"{site.url}/ping") is None
+    assert check(f"{site.url}/ping#header=Authorization:Bearer%20old").startswith("HTTP 401")
+
+
 def test_the_name_option_counts_as_the_host_and_is_not_looked_up(serve):
     secure = serve({"/": (503, "")}, is_tls=True)
     plain = serve({"/": (301, f"https://{NAME.upper()}:{secure.port}/")})
@@ -100,6 +107,8 @@ def test_any_other_redirect_passes_and_is_pointed_out(serve, location):
         node.checks.configure({"shop": site.url}, HealthSettings(timeout_s=DEADLINE_S))
         assert run_command(node, "checks").lines[0].endswith("ok (HTTP 302 leads away from this host)")
         assert [*json.loads(run_command(node, "status --json").lines[0])["redirected_checks"]] == ["shop"]
+        (note,) = check_redirects({"shop": node.checks.remarks["shop"].text})
+        assert "#name=HOST" in str(note)
         site.pages["/"] = (200, "")
         assert run_command(node, "checks").lines[0].split() == ["shop", "ok"]
     assert not other.requests

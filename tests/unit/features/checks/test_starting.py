@@ -287,3 +287,12 @@ def test_failing_open_never_returns_a_starting_host(others: int) -> None:
     for name, count in (("web.role", 0), ("_http._tcp.web.role", 0), ("new.node", 1)):
         found = index.find(name.split("."))
         assert found is not None and sum(map(len, found[0].values())) == count
+
+
+@pytest.mark.parametrize(("name", "starting"), [("primary", {}), ("renamed", {"renamed": "", "reads": ""})])
+def test_a_restarted_replica_stays_in_its_other_services(start, name, starting):
+    hasty = HealthSettings(every_s=0.02, timeout_s=600.0, startup_s=0.0)
+    replica = start({"primary": "exec:false", "reads": "exec:true"}, hasty)
+    wait_until(lambda: replica.results.get("primary") and "reads" in replica.results)
+    replica.checker.close()
+    assert start({name: SLOW, "reads": SLOW}, PATIENT, "primary").reports == [starting]
