@@ -14,7 +14,7 @@ member = Member(
     tags=Tags(role="web"),
     failing=(FailingCheck("web", "HTTP 503"),),
     availability=Availability(problems=(Impairment(Tier.DRAINED),)),
-    policy=Policy(services=(Service("shop", (("role", "web"),)),)),
+    policy=Policy(fail_open=True, services=(Service("shop", (("role", "web"),)),)),
 )
 event = MemberJoined(member)
 """
