@@ -250,6 +250,51 @@ def test_symlinked_settings_stay_in_place_and_are_not_world_readable(serving: Co
     assert "changed" not in serving.run("gossipd install")
 
 
+def test_install_knows_the_variables_that_a_restart_gives(serving: ContainerHost) -> None:
+    serving.run("echo GONE=1 >/etc/default/gossipd")
+    edit(
+        serving, "EnvironmentFile=/etc/default/gossipd", "EnvironmentFile=-/none", r"Environment='A=a $b\\c'"
+    )
+    serving.run("systemctl restart gossipd; echo WEB=5102 >/etc/default/gossipd")
+    assert "GONE is not set" in serving.run("gossipd install --tag 'gone=${GONE}'", status=2)
+    serving.run("""sed -i 's/:5101"/:${WEB:-5101}"/' /etc/gossipd/gossipd.toml""")
+    assert "warning: /etc" not in serving.run("gossipd install --tag 'a=${A}'")
+    assert serving.run("curl -s 127.0.0.1:5102/readyz") == "ready\n"
+
+
+def test_apt_restarts_a_node_only_if_the_new_version_accepts_its_settings(
+    serving: ContainerHost, package: Path
+) -> None:
+    upgrade = f"{INSTALL} --reinstall {serving.upload(package)}"
+    edit(serving, "Environment=ROLE=web")
+    serving.run("gossipd install --tag 'role=${ROLE}'")
+    before = serving.run("systemctl show --property=MainPID gossipd")
+    serving.run(upgrade)
+    assert has_restarted(serving, before)
+
+    before = serving.run("systemctl show --property=MainPID gossipd")
+    serving.run("""sed -i 's/{ROLE}/{ROEL}/' /etc/gossipd/gossipd.toml""")
+    said = serving.run(upgrade)
+    assert "ROEL is not set" in said and "previous version keeps running" in said
+    assert serving.run("systemctl show --property=MainPID gossipd") == before
+
+
+def test_a_package_leaves_the_restart_to_install(
+    site: ContainerSite, machine: ContainerHost, package: Path
+) -> None:
+    site.run_as_operator(f"gossipd install {OPEN} --set checks.shop=exec:true root@{machine.ip}")
+    before = machine.run("systemctl show --property=MainPID gossipd")
+    upgrade = f"gossipd install --package {package} root@{machine.ip}"
+    assert "would install" in site.run_as_operator(f"{upgrade} --dry-run")
+    machine.run("test ! -e /usr/lib/gossipd")
+    said = site.run_as_operator(f"{upgrade} --tag 'role=${{UNSET}}'", status=1)
+    assert "the old node still runs" in said
+    assert machine.run("systemctl show --property=MainPID gossipd") == before
+    assert "health check shop fails" in site.run_as_operator(
+        f"{upgrade} --set checks.shop=exec:false", status=1
+    )
+
+
 def test_failed_start_reports_its_own_reason(serving: ContainerHost) -> None:
     edit(serving, "ExecStart=", "ExecStart=/usr/bin/python3 /opt/gossipd/lib/gossipd.py")
     said = serving.run("gossipd install --name web-1", status=1)

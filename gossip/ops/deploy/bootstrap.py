@@ -40,6 +40,8 @@ PACKAGE_DIR_GLOB = "/usr/lib/gossipd/lib/python3*/site-packages"
 SETTINGS_FILE = "/etc/gossipd/gossipd.toml"
 SECRET_FILE = "/etc/gossipd/cluster.secret"
 CONTROL_SOCKET = "/run/gossipd/control.sock"
+PENDING_CHANGES_FILE = "/run/gossipd-install"
+WATCHED_CHECKS_FILE = "/var/lib/gossipd/install-checks"
 CREDENTIALS_DIR = "/run/credentials/"  # systemd's copies, made when a service starts
 SECRET_PREFIX = "gossipd-secret-"
 PASS_PREFIX = "-----BEGIN "
@@ -162,6 +164,8 @@ def gather_facts(connection: str, staging_dir: str) -> dict[str, Any]:
         "package": command_output("dpkg-query", "--show", "--showformat=${Version}", "gossipd"),
         "runs": os.path.exists(CONTROL_SOCKET),
         "is_open": is_unsecured and os.path.exists(CONTROL_SOCKET),
+        "is_unfinished": os.path.exists(WATCHED_CHECKS_FILE)
+        or (os.path.exists(PENDING_CHANGES_FILE) and os.path.exists(CONTROL_SOCKET)),
         "boot_id": read_or_empty(BOOT_ID_FILE),
         "free": min(
             shutil.disk_usage(directory).free
@@ -428,6 +432,7 @@ def receive_program(source: BinaryIO, work_dir: str, size: int, is_package: bool
 def install_package(package: str) -> str:
     """Install a Debian package file with apt-get and return the directory of its Python modules.
 
+    The package leaves the restart to `gossipd install`, which watches the health checks.
     The package index is not updated. On failure the script exits with apt's reason.
     """
     # A quiet apt reports its wait for a lock only by chance: apt 2.6 decides by an uninitialised variable.
@@ -435,9 +440,13 @@ def install_package(package: str) -> str:
     # New hosts often run apt already, so wait for its lock. apt does not wait for the lock of the default
     # download directory, so use a private one.
     command += ["-o", "DPkg::Lock::Timeout=600", "-o", f"Dir::Cache::Archives={os.path.dirname(package)}/"]
-    environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive", "LC_ALL": "C"}
+    environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive", "LC_ALL": "C", REPORT_VARIABLE: "yes"}
     if shutil.which(command[0]) is None:
         sys.exit("gossipd: apt-get is required to install a Debian package; omit --package")
+    # `install` sends these after apt has replaced the node's files, and a node loads modules on first use.
+    forward_request("", {"do": "look"})
+    for line in ("status --json", "members --json"):
+        forward_request("", {"do": "run", "line": line})
     output = []
     apt = subprocess.Popen(
         command,
@@ -477,7 +486,11 @@ def run_gossipd(work_dir: str, header: dict[str, Any]) -> int:
         invocation["args"] += ["--secret", f"{work_dir}/secret"]
     program = header["program"] or f"{work_dir}/lib"
     if header["is_package"]:
+        if "--dry-run" in invocation["args"]:
+            print("would install the Debian package", flush=True)
+            return 0
         program = install_package(f"{work_dir}/gossipd.deb")
+        send_reply({"has_new_package": True})
     launcher_input = json.dumps([program, f"{program}/gossipd.py", *invocation["args"]]).encode()
     send_reply({"has_begun": True})  # older releases do not report whether they changed anything
     os.environ[REPORT_VARIABLE] = "yes"

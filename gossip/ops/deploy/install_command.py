@@ -14,7 +14,7 @@ import shlex
 import tempfile
 import time
 from collections.abc import Callable, Collection, Sequence
-from contextlib import closing, nullcontext
+from contextlib import closing, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from threading import Lock
@@ -30,7 +30,7 @@ from gossip.core.text import printable
 from gossip.core.wire.address import DEFAULT_PORT, Address, normalize_ip_port, parse_port, try_parse_address
 from gossip.ops.deploy import DeployError, local_install
 from gossip.ops.deploy.bootstrap import REPLY_PREFIX, REPORT_VARIABLE
-from gossip.ops.deploy.fleet import Fleet
+from gossip.ops.deploy.fleet import WORKERS_MAX, Fleet
 from gossip.ops.deploy.former_copies import OLD_PACKAGE_WARNING
 from gossip.ops.deploy.host_list import HostSpec, hosts_from_args
 from gossip.ops.deploy.layout import COPY_DIR
@@ -227,6 +227,7 @@ class RemoteInstaller:
 
     Hosts with a running node take turns. If one of those fails after making changes, as when its restart
     breaks a health check, the remaining running nodes are left alone; other failures affect no other host.
+    A host at which an earlier run has stopped takes its turn first, so that a second run stops there too.
 
     `build_args` returns a host's command line from its spec, its facts and seed addresses.
     `choose_credential` returns the secret or pass for a host, and `package` is a Debian package to install
@@ -253,6 +254,7 @@ class RemoteInstaller:
         self._fleet = Fleet()
         self._restart_lock = Lock()  # running nodes restart one at a time
         self._broken_host = ""  # the host whose restart failed; it blocks all further restarts
+        self._may_be_unfinished: set[str] = set()  # other running nodes wait for these hosts
         self._facts: dict[str, HostFacts] = {}
         self._failed: set[str] = set()
         self._first_connected_at = 0.0
@@ -270,7 +272,7 @@ class RemoteInstaller:
         with tempfile.TemporaryDirectory(prefix="gossipd-") as archive_dir:
             self._fleet.board.add_hosts([host.destination for host in self._hosts])
             try:
-                self._fleet.run_parallel(partial(self._process_host, Path(archive_dir)), self._hosts)
+                self._fleet.run_parallel(partial(self._process_host, Path(archive_dir)), self._order_hosts())
             finally:
                 self._print_notices()
         if not self._failed:
@@ -278,6 +280,25 @@ class RemoteInstaller:
         failed = f"{len(self._failed)} of {len(self._hosts)} failed"
         print_lines([f"{failed}: fix the errors above, then run the same command again"])
         return _FAILED
+
+    def _order_hosts(self) -> list[HostSpec]:
+        """Return the hosts in an order in which no worker waits for a host that cannot get a worker."""
+        if not self._is_dry_run:
+            self._may_be_unfinished = {host.destination for host in self._hosts}
+            if len(self._hosts) > WORKERS_MAX:
+                self._fleet.run_parallel(self._survey_host, self._hosts)
+        return sorted(self._hosts, key=lambda host: host.destination not in self._may_be_unfinished)
+
+    def _survey_host(self, host: HostSpec) -> None:
+        """Connect only to learn whether the host is unfinished. `_process_host` reports any error."""
+        is_unfinished = False
+        with (
+            suppress(DeployError),
+            closing(self._fleet.connect(host.destination, host.destination)) as remote,
+        ):
+            is_unfinished = remote.facts.is_unfinished
+        if not is_unfinished:
+            self._may_be_unfinished.discard(host.destination)
 
     def _print_notices(self) -> None:
         """Print each new warning or note once, with its hosts. Standard output keeps one result per host."""
@@ -309,6 +330,8 @@ class RemoteInstaller:
             with closing(self._fleet.connect(host.destination, host.destination)) as remote:
                 self._first_connected_at = self._first_connected_at or time.monotonic()
                 self._facts[host.destination] = remote.facts
+                if not remote.facts.is_unfinished:
+                    self._may_be_unfinished.discard(host.destination)
                 credential = self._choose_credential(host, remote)
                 self._provide_program(
                     remote, archive_dir, partial(self._fleet.board.update, host.destination)
@@ -324,9 +347,15 @@ class RemoteInstaller:
                 if outcome := _OUTCOME_TEXTS.get(remote.report.get("end", "")):
                     output.append(outcome)
 
-        if problem := self._fleet.capture_error(work):
-            self._failed.add(host.destination)
-            output = [problem]
+        try:
+            if problem := self._fleet.capture_error(work):
+                self._failed.add(host.destination)
+                output = [problem]
+                facts = self._facts.get(host.destination)
+                if facts and facts.is_unfinished and not self._is_dry_run:
+                    self._broken_host = self._broken_host or host.destination
+        finally:
+            self._may_be_unfinished.discard(host.destination)
         lines = output or ["nothing to do"]
         if self._is_dry_run:
             self._fleet.board.finish(host.destination, lines[0], [*lines[1:], *notes])
@@ -368,14 +397,22 @@ class RemoteInstaller:
         is_running = remote.facts.is_running
         if is_running:
             self._fleet.board.update(host.destination, "waiting for other hosts to finish")
+            while self._may_be_unfinished and not remote.facts.is_unfinished:
+                if self._fleet.stopped.wait(_POLL_INTERVAL_S):
+                    raise DeployError("interrupted")
         with self._restart_lock if is_running else nullcontext():
             if is_running and self._broken_host:
                 raise DeployError(f"left unchanged because {self._broken_host} is not ready")
             try:
                 remote.run_program(args, secret, on_output)
-            except DeployError:
+            except DeployError as error:
                 if is_running and remote.report.get("has_begun"):  # it failed after making changes
                     self._broken_host = host.destination
+                elif is_running and remote.report.get("has_new_package"):
+                    self._broken_host = host.destination
+                    raise DeployError(
+                        f"{error} (the package is installed, but the old node still runs)"
+                    ) from None
                 raise
 
     def _choose_seeds(self, destination: str) -> list[str]:

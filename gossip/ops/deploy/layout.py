@@ -16,6 +16,8 @@ COPY_DIR: Final = "/opt/gossipd/lib"  # used if the service cannot read the prog
 LAUNCHER_FILE: Final = "/usr/local/bin/gossipd"
 UNIT_FILE: Final = "/etc/systemd/system/gossipd.service"
 PENDING_CHANGES_FILE: Final = "/run/gossipd-install"  # paths changed since the service started
+# Exists from the restart of a running node until the node is ready and the checks that it names pass.
+WATCHED_CHECKS_FILE: Final = f"{DATA_DIR}/install-checks"
 ENABLE_LINK: Final = "/etc/systemd/system/multi-user.target.wants/gossipd.service"
 DROP_IN_DIR: Final = f"{UNIT_FILE}.d"  # written by `systemctl edit`
 PACKAGE_DIR: Final = "/usr/lib/gossipd"  # the Debian package, which has its own launcher and unit

@@ -39,6 +39,7 @@ from gossip.ops.deploy.secret_passes import credential_for_local_host
 from gossip.ops.deploy.settings_file import (
     TLS_MODE_BY_PHASE,
     PlannedSettings,
+    load_started_settings,
     prepare_settings,
     read_installed_credential,
     read_secret_text,
@@ -112,10 +113,10 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     target.has_begun = not args.dry_run
     if has_systemd:
         changed |= _track_pending_changes(target, changed, args.dry_run)
-    watched = {}
+    watched = None
     # Ask now, because a running node must not load modules from a program that is being replaced.
-    if has_systemd and not args.dry_run and layout.choose_unit_action(changed, is_running=True) == "restart":
-        watched = restart_checks.list_checks_to_watch(settings)
+    if has_systemd and not args.dry_run:
+        watched = _choose_watched_checks(settings, target, changed)
     _remove(obsolete, args, target)
     for resource in todo:
         is_new = not target.exists(resource.path)
@@ -138,37 +139,59 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     if args.dry_run:
         _print_line(f"would {action} the service" if action else "nothing to do")
         return ""
-    return _run_service(action, settings, target, watched)
+    if watched is not None:
+        restart_checks.record_checks(target, watched)
+    return _run_service(action, plan, target, watched or {})
+
+
+def _choose_watched_checks(
+    settings: Settings, target: InstallTarget, changed: Collection[str]
+) -> dict[str, CheckSettings] | None:
+    """Return the checks to wait for, or None unless a node restarts or an earlier restart is unfinished."""
+    is_restart = layout.choose_unit_action(changed, _is_unit_running()) == "restart"
+    if not (is_restart or target.exists(layout.WATCHED_CHECKS_FILE)):
+        return None
+    return restart_checks.list_checks_to_watch(settings, restart_checks.read_recorded_checks(target))
 
 
 def _run_service(
-    action: str, settings: Settings, target: InstallTarget, watched: Mapping[str, CheckSettings]
+    action: str, plan: PlannedSettings, target: InstallTarget, watched: Mapping[str, CheckSettings]
 ) -> str:
     """Apply the systemctl verb `action`, if any, wait for the node, and return the outcome as `install` does.
 
-    Raises DeployError if one of the `watched` health checks fails afterwards, unless it is advisory.
+    Raises DeployError if one of the `watched` health checks fails afterwards, unless it is advisory or the
+    host is drained.
     """
     if action:
         run_tool("systemctl", "daemon-reload")
         systemd_unit.control_unit(action)
         target.locate(layout.PENDING_CHANGES_FILE).unlink(missing_ok=True)
         _print_line(f"{action}ed the service")
-    peer_count = systemd_unit.wait_ready(settings, _print_line)
-    errors = []
-    for name, why in restart_checks.find_broken_checks(watched).items():
-        text = printable(
-            f"health check {name} fails after the restart: {why}; "
-            f"correct checks.{name}, or repair the service"
-        )
-        if watched[name].affects == ():
-            _print_line(WARNING_PREFIX + text)
-        else:
-            errors.append(text)
-    if errors:
-        raise DeployError("; also ".join(errors))
+    peer_count = systemd_unit.wait_ready(load_started_settings(plan, target), _print_line)
+    _require_passing_checks(target, watched)
     if peer_count is None:
         return ""
     return MEMBER if peer_count else ALONE
+
+
+def _require_passing_checks(target: InstallTarget, watched: Mapping[str, CheckSettings]) -> None:
+    """Wait for the `watched` checks, and remove their record once they pass. Raises DeployError."""
+    broken = {}
+    for name, why in restart_checks.find_broken_checks(watched).items():
+        text = printable(f"health check {name} fails after the restart: {why}")
+        if watched[name].affects == ():
+            _print_line(WARNING_PREFIX + text)
+        else:
+            broken[name] = text
+    if not broken:
+        target.locate(layout.WATCHED_CHECKS_FILE).unlink(missing_ok=True)
+    elif restart_checks.is_drained():
+        print_lines(WARNING_PREFIX + text for text in broken.values())
+    else:
+        raise DeployError(
+            f"{'; also '.join(broken.values())}; correct the check or repair the service. "
+            "To go on regardless, run `gossipd drain` on this host, or leave the host out"
+        )
 
 
 def _warn_about_settings(plan: PlannedSettings, *, is_being_secured: bool) -> None:
@@ -208,6 +231,8 @@ def _track_pending_changes(target: InstallTarget, changed: Collection[str], is_d
     The record lets the next run restart the service if this one is interrupted. A dry run records nothing.
     """
     before = (target.read_file(layout.PENDING_CHANGES_FILE) or "").split()
+    if target.exists(layout.WATCHED_CHECKS_FILE) and not restart_checks.is_drained():
+        before.append(layout.SETTINGS_FILE)  # the operator may have corrected it, or a variable, by hand
     if changed and not is_dry_run:
         target.apply(layout.Resource("file", layout.PENDING_CHANGES_FILE, "\n".join([*before, *changed])))
     return {*before}

@@ -2,22 +2,25 @@
 
 A failing check takes its host out of service discovery. A mistake in the settings, or a check that a new
 version judges differently, would do that to every host in turn, so `install` must stop at the first.
+
+On a second run, the broken check would count as one that failed before, and the next host would be broken
+too. So the watched checks are recorded on the host until they pass, and such a host takes the first turn.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import closing
 from typing import Final
 
 from gossip.common.control.client import ControlClient, run_json_command
-from gossip.common.control.rows import MemberRow, read_view
+from gossip.common.control.rows import read_view
 from gossip.common.control.sockets import SERVICE_SOCKET, SocketError, connect
 from gossip.core.settings import CheckSettings, Settings, resolve_checks
-from gossip.core.views.selection import list_services
 from gossip.core.wire.health_tags import OTHER_CHECKS, resolve_scope
-from gossip.ops.deploy import DeployError
+from gossip.ops.deploy import DeployError, layout
+from gossip.ops.deploy.target import InstallTarget
 
 _REPLY_TIMEOUT_S: Final = 5.0
 _RETRY_S: Final = 1.0  # between two runs of a starting check
@@ -25,32 +28,52 @@ _CONFIRM_S: Final = 3.0  # enough for the node to retry a check that has failed 
 _POLL_INTERVAL_S: Final = 0.25
 
 
-def list_checks_to_watch(settings: Settings) -> dict[str, CheckSettings]:
-    """Return the checks in the new `settings` whose failure would be the restart's doing.
+def read_recorded_checks(target: InstallTarget) -> list[str]:
+    """Return the names of the checks that an earlier run has watched, but has not seen pass."""
+    return (target.read_file(layout.WATCHED_CHECKS_FILE) or "").splitlines()
 
-    Those are the checks that pass on the running node, new checks of a service that it already has, and
-    failing checks that will affect the whole host instead of a part. A `follow:` check is left out, because
-    it fails until `follow` has connected again. Without a running node, nothing is watched.
+
+def record_checks(target: InstallTarget, names: Collection[str]) -> None:
+    """Mark the host's restart as unfinished, with the checks that have yet to pass. Raises DeployError."""
+    target.apply(layout.Resource("file", layout.WATCHED_CHECKS_FILE, "\n".join(names), 0o600, layout.USER))
+
+
+def is_drained() -> bool:
+    """Return whether the service's node is running and drained."""
+    try:
+        with _connect() as node:
+            return read_view(node.request(do="look")).own.drained is not None
+    except SocketError:
+        return False
+
+
+def list_checks_to_watch(settings: Settings, recorded: Collection[str] = ()) -> dict[str, CheckSettings]:
+    """Return the checks in the new `settings` whose failure would be the doing of `install`.
+
+    Those are the `recorded` checks, the checks that pass on the running node, new checks that are not
+    advisory, and failing checks that will affect the whole host instead of a part. A `follow:` check is left
+    out, because it fails until `follow` has connected again.
     """
     checks = resolve_checks(settings.checks, settings.health)
     checks = {name: check for name, check in checks.items() if not check.run.lower().startswith("follow:")}
     if not checks:
         return checks
+    watched = {name: check for name, check in checks.items() if name in recorded}
     try:
         with _connect() as node:
             own = read_view(node.request(do="look")).own
             status = run_json_command(node, "status --json")
     except SocketError:
-        return {}
+        return watched
     # A node up to 0.14.0 has no `check_results`, and its record may have no room for the names.
     not_passing = {check.name: check.affects for check in (*own.failing, *own.starting)}
     if "check_results" not in status and (own.more_failing or not_passing.keys() & {"", OTHER_CHECKS}):
-        return {}
-    watched = {}
+        return watched
     for name, check in checks.items():
         scope = resolve_scope(check.affects, [*own.tags.items(), *settings.tags.items()])
         if name not in status.get("checks", ()):
-            is_watched = _is_in_service(own, scope, settings)
+            # A host that gets its first tags with the check is new, and may lack its application yet.
+            is_watched = bool(own.tags) and check.affects != ()
         elif name in not_passing:
             is_watched = scope is None and not_passing[name] is not None
         else:
@@ -58,16 +81,6 @@ def list_checks_to_watch(settings: Settings) -> dict[str, CheckSettings]:
         if is_watched:
             watched[name] = check
     return watched
-
-
-def _is_in_service(own: MemberRow, scope: tuple[str, ...] | None, settings: Settings) -> bool:
-    """Return whether the running node has a service that a new check with this scope would take out.
-
-    A host that gets its role together with the check is new, and its application may not be there yet.
-    """
-    if settings.tags.get("role") not in (None, own.tags.get("role")):
-        return False
-    return any(query.is_affected(scope, own.tags) for query in list_services(own.tags))
 
 
 def find_broken_checks(watched: Mapping[str, CheckSettings]) -> dict[str, str]:

@@ -106,7 +106,9 @@ def prepare_settings(
     except UnreadableError as error:
         raise ConfigError(f"{path}: {error}") from None
     after = _parse_flat(text)
-    environment = systemd_unit.read_service_environment() if target.is_live_system else None
+    environment = None
+    if target.is_live_system:
+        environment = systemd_unit.read_service_environment(may_reload=not args.dry_run)
     warnings = _check_variables(after, environment)
     settings, unknown_keys = _load_known_values(after, environment or os.environ, target)
     conflict = binding.explain_conflict(settings.node.name, settings.tags)
@@ -148,6 +150,14 @@ def prepare_settings(
     )
 
 
+def load_started_settings(plan: PlannedSettings, target: InstallTarget) -> Settings:
+    """Return the settings of the service after its start, when its variables are known at the latest."""
+    environment = systemd_unit.read_service_environment(may_reload=False)
+    if environment is None:
+        return plan.settings
+    return _load_known_values(_parse_flat(plan.text), environment, target)[0]
+
+
 def _load_known_values(
     values: Mapping[str, object], environment: Mapping[str, str], target: InstallTarget
 ) -> tuple[Settings, set[str]]:
@@ -175,7 +185,7 @@ def _load_known_values(
 def _check_variables(values: Mapping[str, object], environment: Mapping[str, str] | None) -> list[str]:
     """Raise ConfigError if the service could not expand `values`. Return warnings if that is uncertain.
 
-    `environment` is that of the running service, or None if it is unknown.
+    `environment` is what the service will get, or None if it is unknown.
     """
     errors = []
     warnings = []
@@ -187,7 +197,7 @@ def _check_variables(values: Mapping[str, object], environment: Mapping[str, str
             if environment is None:
                 warnings.append(f"{where}: the service will not start if {error}")
             else:
-                errors.append(f"{where}: in the running service, {error}; if you just set it, restart first")
+                errors.append(f"{where}: in the running service, {error}")
     if errors:
         raise ConfigError(*errors)
     return warnings

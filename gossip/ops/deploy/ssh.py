@@ -106,6 +106,7 @@ class HostFacts(msgspec.Struct, frozen=True):
     boot_id: str  # changes with each boot
     free_bytes: int = msgspec.field(name="free")
     python: str = ""  # the interpreter that runs the script
+    is_unfinished: bool = False  # an earlier `install` has changed its running node, and did not succeed
 
 
 class LoginPrompt(NamedTuple):

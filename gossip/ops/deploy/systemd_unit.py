@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import os
 import random
 import re
+import tempfile
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
@@ -49,21 +51,46 @@ def active_state() -> str:
     return _unit_property("ActiveState")
 
 
-def read_service_environment() -> dict[str, str] | None:
-    """Return the variables of the running service, or None if they are unknown or may be outdated."""
-    if has_systemd():
-        with suppress(DeployError, ValueError, OSError):
-            if not _has_edited_variables():
-                return read_environment(int(_unit_property("MainPID")))
-    return None
+def read_service_environment(*, may_reload: bool) -> dict[str, str] | None:
+    """Return the variables that a restart would give the running service, or None if they are unknown.
+
+    An edited drop-in counts only once systemd has reloaded its units, which `may_reload` permits.
+    """
+    if not has_systemd():
+        return None
+    try:
+        running = read_environment(int(_unit_property("MainPID")))
+        if running is None:
+            return None
+        if _unit_property("NeedDaemonReload") == "yes":
+            if not may_reload:
+                return None
+            run_tool("systemctl", "daemon-reload")
+        # A wrapper in ExecStart, such as a secret manager's, may add any variable. Otherwise only systemd's
+        # own, such as CREDENTIALS_DIRECTORY, are missing from the probe.
+        has_wrapper = not re.match(r"\{ path=\S*/python[\d.]* ", _unit_property("ExecStart"))
+        kept = {name: value for name, value in running.items() if has_wrapper or name.endswith("_DIRECTORY")}
+    except (DeployError, ValueError):
+        return None
+    try:
+        return kept | _probe_environment()
+    except (DeployError, OSError):
+        return running
 
 
-def _has_edited_variables() -> bool:
-    """Return whether a drop-in or an `EnvironmentFile` has changed since the service started."""
-    running_s = time.monotonic() - int(_unit_property("ExecMainStartTimestampMonotonic")) / 1e6
-    names = re.findall(r"(?m)^(.*) \(ignore_errors=", _unit_property("EnvironmentFiles"))
-    files = map(Path, [*names, *_unit_property("DropInPaths").split()])
-    return any(file.exists() and file.stat().st_ctime > time.time() - running_s for file in files)
+def _probe_environment() -> dict[str, str]:
+    """Run `env` in a transient unit that gets the service's variables. Raises DeployError or OSError."""
+    properties = [f"{name}={_unit_property(name)}" for name in ("User", "Environment")]
+    # `systemctl show` quotes for a shell, which has two escapes that systemd does not read.
+    properties = [re.sub(r"(\\\\)|\\([$`])", r"\1\2", each) for each in properties]
+    for path, is_optional in re.findall(r"(.*) \(ignore_errors=(\w+)", _unit_property("EnvironmentFiles")):
+        properties.append(f"EnvironmentFile={'-' if is_optional == 'yes' else ''}{path}")
+    # `--pipe` would need D-Bus, which minimal hosts lack.
+    with tempfile.NamedTemporaryFile(dir=_SYSTEMD_RUNTIME_DIR.parent) as output:
+        properties += ["Type=oneshot", f"StandardOutput=file:{output.name}"]
+        options = [f"--property={each}" for each in properties]
+        run_tool("systemd-run", "--quiet", "--collect", *options, "env", "-0")
+        return dict(re.findall(r"([^\0=]+)=([^\0]*)", os.fsdecode(output.read())))
 
 
 def _unit_property(name: str) -> str:

@@ -5,7 +5,8 @@ import json
 import pytest
 
 from gossip.common.config.loader import load_settings
-from gossip.ops.deploy import DeployError, local_install, restart_checks
+from gossip.ops.deploy import DeployError, layout, local_install, restart_checks
+from gossip.ops.deploy.target import InstallTarget
 from tests.compat.released_version import Version0140
 from tests.support.polling import wait_until
 from tests.support.processes import Node, free_ports
@@ -17,7 +18,6 @@ def start(spawn, tmp_path_factory, monkeypatch):
     monkeypatch.setattr(restart_checks, "SERVICE_SOCKET", path)
     monkeypatch.setattr(restart_checks, "_REPLY_TIMEOUT_S", 60)
     monkeypatch.setattr(restart_checks, "_CONFIRM_S", 0)
-    monkeypatch.setattr(local_install.systemd_unit, "wait_ready", lambda *_: 1)
 
     def start_node(version, sets, starting=0):
         sets = [*sets, f"control.socket={path}", "health.timeout_s=600"]
@@ -47,14 +47,45 @@ def test_only_checks_whose_failure_would_be_new_are_watched(start, version):
     assert list_watched(*tags, *same) == {}  # as at the first installation
 
     node = start(version, [*tags, *same, "checks.slip={run='exec:false', affects=['http']}"], starting=2)
-    assert list_watched(*tags, *same, slip, *added).keys() == {"good", "new", "slip"}
-    assert list_watched("tags.role=db", *same, *added).keys() == {"good"}
+    assert list_watched(*tags, *same, slip, *added).keys() == {"good", "new", "slip", "cache"}
+    assert list_watched("tags.role=db", *same, *added).keys() == {"good", "new", "cache"}
     assert node.stop() == 0
 
 
-def test_a_broken_check_fails_the_installation_unless_it_is_advisory(start, capsys):
+@pytest.mark.parametrize(("tags", "expected"), [([], set()), (["tags.app=shop"], {"shop"})])
+def test_a_new_check_is_watched_unless_it_is_advisory_or_the_host_had_no_tags(start, tags, expected):
+    node = start(Node, ["node.name=web-1", *tags])
+    added = ["checks.shop=exec:false", "checks.disk={run='exec:false', affects=[]}"]
+    assert list_watched("tags.app=shop", *added).keys() == expected
+    assert node.stop() == 0
+
+
+def test_a_broken_check_stops_every_run_until_it_is_removed_or_the_host_is_drained(start, tmp_path, capsys):
+    def run_again(*sets):
+        settings = load_settings(None, [*sets, "health.timeout_s=600"])
+        watched = restart_checks.list_checks_to_watch(settings, restart_checks.read_recorded_checks(target))
+        local_install._require_passing_checks(target, watched)
+
+    target = InstallTarget(str(tmp_path))
+    restart_checks.record_checks(target, ["shop"])
+    node = start(Node, ["checks.shop=exec:false"], starting=1)
+    for _ in range(2):
+        with pytest.raises(DeployError, match=r"health check shop fails.*gossipd drain"):
+            run_again("checks.shop=exec:false")
+    node.ask("drain")
+    run_again("checks.shop=exec:false")
+    assert capsys.readouterr().out.startswith("warning: health check shop fails")
+    assert target.exists(layout.WATCHED_CHECKS_FILE)
+    run_again()
+    assert not target.exists(layout.WATCHED_CHECKS_FILE)
+    assert node.stop() == 0
+
+
+def test_a_broken_check_fails_the_installation_unless_it_is_advisory(start, tmp_path, capsys):
     def finish(*names):
-        return local_install._run_service("", None, None, {name: watched[name] for name in names})
+        local_install._require_passing_checks(
+            InstallTarget(str(tmp_path)), {name: watched[name] for name in names}
+        )
 
     node = start(Node, [f"checks.{name}=exec:true" for name in ("shop", "disk", "slow")])
     edited = [
@@ -68,7 +99,7 @@ def test_a_broken_check_fails_the_installation_unless_it_is_advisory(start, caps
         finish("slow")
 
     node = start(Node, edited[1:])
-    assert finish("disk", "slow") == local_install.MEMBER
+    finish("disk", "slow")
     assert capsys.readouterr().out.startswith("warning: health check disk fails after the restart: exit")
     assert node.stop() == 0
 

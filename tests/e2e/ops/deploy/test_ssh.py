@@ -19,7 +19,7 @@ import pytest
 
 from gossip.cli.main import main
 from gossip.ops.deploy import DeployError, bootstrap, install_command
-from gossip.ops.deploy.fleet import Fleet, ProgressBoard
+from gossip.ops.deploy.fleet import WORKERS_MAX, Fleet, ProgressBoard
 from gossip.ops.deploy.host_list import HostSpec, parse_host_list
 from gossip.ops.deploy.install_command import RemoteInstaller
 from gossip.ops.deploy.ssh import BootstrapSession, LoginPrompt, PromptHandler, UnansweredPromptError
@@ -282,16 +282,39 @@ def test_unanswered_passphrase_falls_back_to_the_next_key(
 # Several hosts.
 
 
-@pytest.mark.parametrize("has_begun", [True, False])
+@pytest.mark.parametrize("count", [3, WORKERS_MAX + 3])
+def test_a_host_at_which_an_earlier_run_stopped_takes_the_first_turn(
+    count: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    names = [f"web-{number}" for number in range(count)]
+    ran: list[str] = []
+
+    def reach(fleet: Fleet, name: str, where: str) -> Mock:
+        def run(*_: object) -> None:
+            ran.append(where)
+            raise DeployError("refused before any change")
+
+        facts = Mock(is_unfinished=where == names[-1], programs={"/": "1"}, ip="192.0.2.7", node_address="")
+        return Mock(run_program=run, facts=facts, report={})
+
+    monkeypatch.setattr(Fleet, "connect", reach)
+    monkeypatch.setattr(install_command, "program_fingerprint", lambda suffix: "1")
+    monkeypatch.setattr(install_command, "_SEED_WAIT_S", 0)
+    assert RemoteInstaller([*map(HostSpec, names)], lambda *_: []).run() == 1
+    assert ran == names[-1:]
+
+
+@pytest.mark.parametrize("change", ["has_begun", "has_new_package", ""])
 def test_no_node_restarts_after_one_that_is_not_ready_again(
-    has_begun: bool, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    change: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """A failure before any change blocks no other host, and nothing blocks a new host."""
 
     def reach(fleet: Fleet, name: str, where: str) -> Mock:
         facts = Mock(is_running=where != "new", programs={"/": "1"}, ip="192.0.2.7", node_address="")
+        facts.is_unfinished = False
         run = Mock(side_effect=DeployError("not ready: x"))
-        return Mock(run_program=run, facts=facts, report={"has_begun": has_begun, "end": ""})
+        return Mock(run_program=run, facts=facts, report={"has_begun": False, "end": "", change: True})
 
     told: list[tuple[str, str]] = []
     monkeypatch.setattr(ProgressBoard, "update", lambda board, name, text: told.append((name, text)))
@@ -301,9 +324,9 @@ def test_no_node_restarts_after_one_that_is_not_ready_again(
     *said, advice = capsys.readouterr().out.splitlines()
     assert advice.startswith("3 of 3 failed")
     ended = sorted(line.split("  ")[-1] for line in said)
-    if has_begun:
+    if change:
         assert re.fullmatch(r"left unchanged because web-[12] is not ready", ended.pop(0))
-    assert {*ended} == {"not ready: x"}
+    assert all(line.startswith("not ready: x") for line in ended)
     assert sorted(told) == [
         ("web-1", "waiting for other hosts to finish"),
         ("web-2", "waiting for other hosts to finish"),
