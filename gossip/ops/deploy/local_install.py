@@ -113,10 +113,9 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     target.has_begun = not args.dry_run
     if has_systemd:
         changed |= _track_pending_changes(target, changed, args.dry_run)
-    watched = None
-    # Ask now, because a running node must not load modules from a program that is being replaced.
-    if has_systemd and not args.dry_run:
-        watched = _choose_watched_checks(settings, target, changed)
+        # Ask now, because a running node must not load modules from a program that is being replaced.
+        if not args.dry_run and layout.choose_unit_action(changed, _is_unit_running()) == "restart":
+            restart_checks.record_checks(target, restart_checks.list_checks_to_watch(settings))
     _remove(obsolete, args, target)
     for resource in todo:
         is_new = not target.exists(resource.path)
@@ -139,43 +138,32 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     if args.dry_run:
         _print_line(f"would {action} the service" if action else "nothing to do")
         return ""
-    if watched is not None:
-        restart_checks.record_checks(target, watched)
-    return _run_service(action, plan, target, watched or {})
+    return _run_service(action, plan, target)
 
 
-def _choose_watched_checks(
-    settings: Settings, target: InstallTarget, changed: Collection[str]
-) -> dict[str, CheckSettings] | None:
-    """Return the checks to wait for, or None unless a node restarts or an earlier restart is unfinished."""
-    is_restart = layout.choose_unit_action(changed, _is_unit_running()) == "restart"
-    if not (is_restart or target.exists(layout.WATCHED_CHECKS_FILE)):
-        return None
-    return restart_checks.list_checks_to_watch(settings, restart_checks.read_recorded_checks(target))
-
-
-def _run_service(
-    action: str, plan: PlannedSettings, target: InstallTarget, watched: Mapping[str, CheckSettings]
-) -> str:
+def _run_service(action: str, plan: PlannedSettings, target: InstallTarget) -> str:
     """Apply the systemctl verb `action`, if any, wait for the node, and return the outcome as `install` does.
 
-    Raises DeployError if one of the `watched` health checks fails afterwards, unless it is advisory or the
-    host is drained.
+    Raises DeployError if a recorded health check fails afterwards.
     """
     if action:
         run_tool("systemctl", "daemon-reload")
         systemd_unit.control_unit(action)
         target.locate(layout.PENDING_CHANGES_FILE).unlink(missing_ok=True)
         _print_line(f"{action}ed the service")
-    peer_count = systemd_unit.wait_ready(load_started_settings(plan, target), _print_line)
-    _require_passing_checks(target, watched)
+    settings = load_started_settings(plan, target)
+    peer_count = systemd_unit.wait_ready(settings, _print_line)
+    _require_passing_checks(target, restart_checks.read_recorded_checks(target, settings))
     if peer_count is None:
         return ""
     return MEMBER if peer_count else ALONE
 
 
 def _require_passing_checks(target: InstallTarget, watched: Mapping[str, CheckSettings]) -> None:
-    """Wait for the `watched` checks, and remove their record once they pass. Raises DeployError."""
+    """Wait for the `watched` checks, and remove their record once they pass.
+
+    Raises DeployError if one fails, unless it is advisory or the host is drained.
+    """
     broken = {}
     for name, why in restart_checks.find_broken_checks(watched).items():
         text = printable(f"health check {name} fails after the restart: {why}")

@@ -28,14 +28,26 @@ _CONFIRM_S: Final = 3.0  # enough for the node to retry a check that has failed 
 _POLL_INTERVAL_S: Final = 0.25
 
 
-def read_recorded_checks(target: InstallTarget) -> list[str]:
-    """Return the names of the checks that an earlier run has watched, but has not seen pass."""
+def record_checks(target: InstallTarget, names: Collection[str]) -> None:
+    """Mark the host's restart as unfinished, and add to the checks that must pass. Raises DeployError."""
+    text = "\n".join(sorted({*names, *_read_recorded_names(target)}))
+    target.apply(layout.Resource("file", layout.WATCHED_CHECKS_FILE, text, 0o600, layout.USER))
+
+
+def read_recorded_checks(target: InstallTarget, settings: Settings) -> dict[str, CheckSettings]:
+    """Return the checks in `settings` that this or an earlier run has recorded. Raises DeployError."""
+    names = _read_recorded_names(target)
+    return {name: check for name, check in _list_watchable_checks(settings).items() if name in names}
+
+
+def _read_recorded_names(target: InstallTarget) -> list[str]:
     return (target.read_file(layout.WATCHED_CHECKS_FILE) or "").splitlines()
 
 
-def record_checks(target: InstallTarget, names: Collection[str]) -> None:
-    """Mark the host's restart as unfinished, with the checks that have yet to pass. Raises DeployError."""
-    target.apply(layout.Resource("file", layout.WATCHED_CHECKS_FILE, "\n".join(names), 0o600, layout.USER))
+def _list_watchable_checks(settings: Settings) -> dict[str, CheckSettings]:
+    """Return all checks but those of `follow:`, which fail until `follow` has connected again."""
+    checks = resolve_checks(settings.checks, settings.health)
+    return {name: check for name, check in checks.items() if not check.run.lower().startswith("follow:")}
 
 
 def is_drained() -> bool:
@@ -47,28 +59,26 @@ def is_drained() -> bool:
         return False
 
 
-def list_checks_to_watch(settings: Settings, recorded: Collection[str] = ()) -> dict[str, CheckSettings]:
-    """Return the checks in the new `settings` whose failure would be the doing of `install`.
+def list_checks_to_watch(settings: Settings) -> dict[str, CheckSettings]:
+    """Return the checks in the new `settings` whose failure would be the restart's doing.
 
-    Those are the `recorded` checks, the checks that pass on the running node, new checks that are not
-    advisory, and failing checks that will affect the whole host instead of a part. A `follow:` check is left
-    out, because it fails until `follow` has connected again.
+    Those are the checks that pass on the running node, new checks that are not advisory, and failing checks
+    that will affect the whole host instead of a part. Without a running node, nothing is watched.
     """
-    checks = resolve_checks(settings.checks, settings.health)
-    checks = {name: check for name, check in checks.items() if not check.run.lower().startswith("follow:")}
+    checks = _list_watchable_checks(settings)
     if not checks:
         return checks
-    watched = {name: check for name, check in checks.items() if name in recorded}
     try:
         with _connect() as node:
             own = read_view(node.request(do="look")).own
             status = run_json_command(node, "status --json")
     except SocketError:
-        return watched
+        return {}
     # A node up to 0.14.0 has no `check_results`, and its record may have no room for the names.
     not_passing = {check.name: check.affects for check in (*own.failing, *own.starting)}
     if "check_results" not in status and (own.more_failing or not_passing.keys() & {"", OTHER_CHECKS}):
-        return watched
+        return {}
+    watched = {}
     for name, check in checks.items():
         scope = resolve_scope(check.affects, [*own.tags.items(), *settings.tags.items()])
         if name not in status.get("checks", ()):

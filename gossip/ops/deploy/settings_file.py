@@ -106,9 +106,7 @@ def prepare_settings(
     except UnreadableError as error:
         raise ConfigError(f"{path}: {error}") from None
     after = _parse_flat(text)
-    environment = None
-    if target.is_live_system:
-        environment = systemd_unit.read_service_environment(may_reload=not args.dry_run)
+    environment = systemd_unit.read_service_environment(target, may_reload=not args.dry_run)
     warnings = _check_variables(after, environment)
     settings, unknown_keys = _load_known_values(after, environment or os.environ, target)
     conflict = binding.explain_conflict(settings.node.name, settings.tags)
@@ -152,7 +150,7 @@ def prepare_settings(
 
 def load_started_settings(plan: PlannedSettings, target: InstallTarget) -> Settings:
     """Return the settings of the service after its start, when its variables are known at the latest."""
-    environment = systemd_unit.read_service_environment(may_reload=False)
+    environment = systemd_unit.read_service_environment(target, may_reload=False)
     if environment is None:
         return plan.settings
     return _load_known_values(_parse_flat(plan.text), environment, target)[0]

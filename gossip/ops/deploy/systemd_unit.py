@@ -25,7 +25,7 @@ from gossip.core.wire.address import Address, split_host_port
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.bootstrap import REPLY_TIMEOUT_S
 from gossip.ops.deploy.layout import CONFIG_DIR, USER
-from gossip.ops.deploy.target import run_tool
+from gossip.ops.deploy.target import InstallTarget, run_tool
 
 _UNIT_NAME: Final = "gossipd"
 _SYSTEMD_RUNTIME_DIR: Final = Path("/run/systemd/system")  # as sd_booted(3) says
@@ -51,12 +51,12 @@ def active_state() -> str:
     return _unit_property("ActiveState")
 
 
-def read_service_environment(*, may_reload: bool) -> dict[str, str] | None:
+def read_service_environment(target: InstallTarget, *, may_reload: bool) -> dict[str, str] | None:
     """Return the variables that a restart would give the running service, or None if they are unknown.
 
     An edited drop-in counts only once systemd has reloaded its units, which `may_reload` permits.
     """
-    if not has_systemd():
+    if not (target.is_live_system and has_systemd()):
         return None
     try:
         running = read_environment(int(_unit_property("MainPID")))

@@ -63,7 +63,8 @@ def test_a_new_check_is_watched_unless_it_is_advisory_or_the_host_had_no_tags(st
 def test_a_broken_check_stops_every_run_until_it_is_removed_or_the_host_is_drained(start, tmp_path, capsys):
     def run_again(*sets):
         settings = load_settings(None, [*sets, "health.timeout_s=600"])
-        watched = restart_checks.list_checks_to_watch(settings, restart_checks.read_recorded_checks(target))
+        restart_checks.record_checks(target, restart_checks.list_checks_to_watch(settings))
+        watched = restart_checks.read_recorded_checks(target, settings)
         local_install._require_passing_checks(target, watched)
 
     target = InstallTarget(str(tmp_path))
