@@ -69,11 +69,11 @@ def read_service_environment(target: InstallTarget, *, may_reload: bool) -> dict
         # A wrapper in ExecStart, such as a secret manager's, may add any variable. Otherwise only systemd's
         # own, such as CREDENTIALS_DIRECTORY, are missing from the probe.
         has_wrapper = not re.match(r"\{ path=\S*/python[\d.]* ", _unit_property("ExecStart"))
-        kept = {name: value for name, value in running.items() if has_wrapper or name.endswith("_DIRECTORY")}
+        extra = {name: text for name, text in running.items() if has_wrapper or name.endswith("_DIRECTORY")}
     except (DeployError, ValueError):
         return None
     try:
-        return kept | _probe_environment()
+        return extra | _probe_environment()
     except (DeployError, OSError):
         return running
 
