@@ -39,6 +39,7 @@ from gossip.ops.deploy.secret_passes import credential_for_local_host
 from gossip.ops.deploy.settings_file import (
     TLS_MODE_BY_PHASE,
     PlannedSettings,
+    load_started_settings,
     prepare_settings,
     read_installed_credential,
     read_secret_text,
@@ -112,10 +113,9 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     target.has_begun = not args.dry_run
     if has_systemd:
         changed |= _track_pending_changes(target, changed, args.dry_run)
-    watched = {}
-    # Ask now, because a running node must not load modules from a program that is being replaced.
-    if has_systemd and not args.dry_run and layout.choose_unit_action(changed, is_running=True) == "restart":
-        watched = restart_checks.list_checks_to_watch(settings)
+        # Ask now, because a running node must not load modules from a program that is being replaced.
+        if not args.dry_run and layout.choose_unit_action(changed, _is_unit_running()) == "restart":
+            restart_checks.record_checks(target, restart_checks.list_checks_to_watch(settings))
     _remove(obsolete, args, target)
     for resource in todo:
         is_new = not target.exists(resource.path)
@@ -138,37 +138,48 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     if args.dry_run:
         _print_line(f"would {action} the service" if action else "nothing to do")
         return ""
-    return _run_service(action, settings, target, watched)
+    return _run_service(action, plan, target)
 
 
-def _run_service(
-    action: str, settings: Settings, target: InstallTarget, watched: Mapping[str, CheckSettings]
-) -> str:
+def _run_service(action: str, plan: PlannedSettings, target: InstallTarget) -> str:
     """Apply the systemctl verb `action`, if any, wait for the node, and return the outcome as `install` does.
 
-    Raises DeployError if one of the `watched` health checks fails afterwards, unless it is advisory.
+    Raises DeployError if a recorded health check fails afterwards.
     """
     if action:
         run_tool("systemctl", "daemon-reload")
         systemd_unit.control_unit(action)
         target.locate(layout.PENDING_CHANGES_FILE).unlink(missing_ok=True)
         _print_line(f"{action}ed the service")
+    settings = load_started_settings(plan, target)
     peer_count = systemd_unit.wait_ready(settings, _print_line)
-    errors = []
-    for name, why in restart_checks.find_broken_checks(watched).items():
-        text = printable(
-            f"health check {name} fails after the restart: {why}; "
-            f"correct checks.{name}, or repair the service"
-        )
-        if watched[name].affects == ():
-            _print_line(WARNING_PREFIX + text)
-        else:
-            errors.append(text)
-    if errors:
-        raise DeployError("; also ".join(errors))
+    _require_passing_checks(target, restart_checks.read_recorded_checks(target, settings))
     if peer_count is None:
         return ""
     return MEMBER if peer_count else ALONE
+
+
+def _require_passing_checks(target: InstallTarget, watched: Mapping[str, CheckSettings]) -> None:
+    """Wait for the `watched` checks, and remove their record once they pass.
+
+    Raises DeployError if one fails, unless it is advisory or the host is drained.
+    """
+    broken = {}
+    for name, why in restart_checks.find_broken_checks(watched).items():
+        text = printable(f"health check {name} fails after the restart: {why}")
+        if watched[name].affects == ():
+            _print_line(WARNING_PREFIX + text)
+        else:
+            broken[name] = text
+    if not broken:
+        target.locate(layout.WATCHED_CHECKS_FILE).unlink(missing_ok=True)
+    elif restart_checks.is_drained():
+        print_lines(WARNING_PREFIX + text for text in broken.values())
+    else:
+        raise DeployError(
+            f"{'; also '.join(broken.values())}; correct the check or repair the service. "
+            "To go on regardless, run `gossipd drain` on this host, or leave the host out"
+        )
 
 
 def _warn_about_settings(plan: PlannedSettings, *, is_being_secured: bool) -> None:
@@ -208,6 +219,8 @@ def _track_pending_changes(target: InstallTarget, changed: Collection[str], is_d
     The record lets the next run restart the service if this one is interrupted. A dry run records nothing.
     """
     before = (target.read_file(layout.PENDING_CHANGES_FILE) or "").split()
+    if target.exists(layout.WATCHED_CHECKS_FILE) and not restart_checks.is_drained():
+        before.append(layout.SETTINGS_FILE)  # the operator may have corrected it, or a variable, by hand
     if changed and not is_dry_run:
         target.apply(layout.Resource("file", layout.PENDING_CHANGES_FILE, "\n".join([*before, *changed])))
     return {*before}

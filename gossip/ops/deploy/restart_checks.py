@@ -2,22 +2,25 @@
 
 A failing check takes its host out of service discovery. A mistake in the settings, or a check that a new
 version judges differently, would do that to every host in turn, so `install` must stop at the first.
+
+On a second run, the broken check would count as one that failed before, and the next host would be broken
+too. So the watched checks are recorded on the host until they pass, and such a host takes the first turn.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import closing
 from typing import Final
 
 from gossip.common.control.client import ControlClient, run_json_command
-from gossip.common.control.rows import MemberRow, read_view
+from gossip.common.control.rows import read_view
 from gossip.common.control.sockets import SERVICE_SOCKET, SocketError, connect
 from gossip.core.settings import CheckSettings, Settings, resolve_checks
-from gossip.core.views.selection import list_services
 from gossip.core.wire.health_tags import OTHER_CHECKS, resolve_scope
-from gossip.ops.deploy import DeployError
+from gossip.ops.deploy import DeployError, layout
+from gossip.ops.deploy.target import InstallTarget
 
 _REPLY_TIMEOUT_S: Final = 5.0
 _RETRY_S: Final = 1.0  # between two runs of a starting check
@@ -25,15 +28,44 @@ _CONFIRM_S: Final = 3.0  # enough for the node to retry a check that has failed 
 _POLL_INTERVAL_S: Final = 0.25
 
 
+def record_checks(target: InstallTarget, names: Collection[str]) -> None:
+    """Mark the host's restart as unfinished, and add to the checks that must pass. Raises DeployError."""
+    text = "\n".join(sorted({*names, *_read_recorded_names(target)}))
+    target.apply(layout.Resource("file", layout.WATCHED_CHECKS_FILE, text, 0o600, layout.USER))
+
+
+def read_recorded_checks(target: InstallTarget, settings: Settings) -> dict[str, CheckSettings]:
+    """Return the checks in `settings` that this or an earlier run has recorded. Raises DeployError."""
+    names = _read_recorded_names(target)
+    return {name: check for name, check in _list_watchable_checks(settings).items() if name in names}
+
+
+def _read_recorded_names(target: InstallTarget) -> list[str]:
+    return (target.read_file(layout.WATCHED_CHECKS_FILE) or "").splitlines()
+
+
+def _list_watchable_checks(settings: Settings) -> dict[str, CheckSettings]:
+    """Return all checks but those of `follow:`, which fail until `follow` has connected again."""
+    checks = resolve_checks(settings.checks, settings.health)
+    return {name: check for name, check in checks.items() if not check.run.lower().startswith("follow:")}
+
+
+def is_drained() -> bool:
+    """Return whether the service's node is running and drained."""
+    try:
+        with _connect() as node:
+            return read_view(node.request(do="look")).own.drained is not None
+    except SocketError:
+        return False
+
+
 def list_checks_to_watch(settings: Settings) -> dict[str, CheckSettings]:
     """Return the checks in the new `settings` whose failure would be the restart's doing.
 
-    Those are the checks that pass on the running node, new checks of a service that it already has, and
-    failing checks that will affect the whole host instead of a part. A `follow:` check is left out, because
-    it fails until `follow` has connected again. Without a running node, nothing is watched.
+    Those are the checks that pass on the running node, new checks that are not advisory, and failing checks
+    that will affect the whole host instead of a part. Without a running node, nothing is watched.
     """
-    checks = resolve_checks(settings.checks, settings.health)
-    checks = {name: check for name, check in checks.items() if not check.run.lower().startswith("follow:")}
+    checks = _list_watchable_checks(settings)
     if not checks:
         return checks
     try:
@@ -50,7 +82,8 @@ def list_checks_to_watch(settings: Settings) -> dict[str, CheckSettings]:
     for name, check in checks.items():
         scope = resolve_scope(check.affects, [*own.tags.items(), *settings.tags.items()])
         if name not in status.get("checks", ()):
-            is_watched = _is_in_service(own, scope, settings)
+            # A host that gets its first tags with the check is new, and may lack its application yet.
+            is_watched = bool(own.tags) and check.affects != ()
         elif name in not_passing:
             is_watched = scope is None and not_passing[name] is not None
         else:
@@ -58,16 +91,6 @@ def list_checks_to_watch(settings: Settings) -> dict[str, CheckSettings]:
         if is_watched:
             watched[name] = check
     return watched
-
-
-def _is_in_service(own: MemberRow, scope: tuple[str, ...] | None, settings: Settings) -> bool:
-    """Return whether the running node has a service that a new check with this scope would take out.
-
-    A host that gets its role together with the check is new, and its application may not be there yet.
-    """
-    if settings.tags.get("role") not in (None, own.tags.get("role")):
-        return False
-    return any(query.is_affected(scope, own.tags) for query in list_services(own.tags))
 
 
 def find_broken_checks(watched: Mapping[str, CheckSettings]) -> dict[str, str]:
