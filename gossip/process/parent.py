@@ -58,7 +58,7 @@ def follow_program(daemon: Daemon, log: NodeLog) -> None:
     signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)  # `cli/main.py` blocked them during start-up
     daemon.allows_final_leave = True
     message = _read_stdin()
-    if message.startswith(PROGRAM_FAILED):
+    if message.startswith(PROGRAM_FAILED) and daemon.can_return:
         daemon.allows_final_leave = False
     # `systemctl stop` can end a program without a message: it has no signal handler, or its own handler
     # finishes the work and then raises the signal again. That is an orderly stop, however long it takes.

@@ -101,6 +101,7 @@ def run_node(
         node_log = log.bind(settings.node.advertise or settings.node.listen)
         drain_file = DrainFile(settings, has_fixed_port=has_fixed_port)
         daemon = Daemon(settings, node_log, reread=reread, claim=claim, drain_file=drain_file)
+        daemon.has_fixed_port = has_fixed_port
         address_watch.start(daemon, claim.snapshot)
         claim = claim._replace(snapshot=None)  # or it would stay in memory for as long as the node runs
         return [daemon]

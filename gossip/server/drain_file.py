@@ -2,7 +2,8 @@
 
 A drained node has a small JSON file in its user's state directory. The file's name is a digest of what
 identifies the node, so no other node finds it: the machine ID, the cluster, the node's name and its port. A
-name outlasts a change of IP. For a node without a name, the hostname and `node.listen` stand in.
+name outlasts a change of IP. For a node without a name, the hostname and `node.listen` stand in. A node whose
+cluster name has changed takes over the file that it wrote at the same `node.listen`.
 
 A snapshot holds the drain too, and the operator may add or remove the data directory at any restart. So the
 file names the directory that has the other copy. If the node is undrained while it runs without that
@@ -12,7 +13,9 @@ directory, the file stays, without a reason, until it has cancelled the drain in
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
+from contextlib import ExitStack, suppress
 from hashlib import sha256
 from pathlib import Path
 
@@ -39,19 +42,21 @@ class _StoredDrain(msgspec.Struct, frozen=True):
         data_dir: The `Origin.directory` whose snapshot may hold the drain, or "".
         is_copy: Whether that snapshot was up to date. It then outranks the file, because a release that knows
             no such file may have run `undrain` since.
+        listen: The `node.listen` of the node that wrote the file.
     """
 
     since: int = 0
     reason: str | None = ""
     data_dir: str = ""
     is_copy: bool = False
+    listen: str = ""
 
 
 class DrainFile:
     """The drain file of the node with `settings`. Call `restore` first.
 
-    A node without `has_fixed_port` has no file. Its successor cannot be told from another worker of the same
-    program, and an unrelated program may get its port.
+    A node without `has_fixed_port` is known by its name alone, because an unrelated program may get its port.
+    It locks its file while it runs, so that a second worker of that name does not take it for its own.
     """
 
     def __init__(self, settings: Settings, *, has_fixed_port: bool = True) -> None:
@@ -61,6 +66,7 @@ class DrainFile:
         self._data_dir = (self._origin.directory or "") if settings.node.data_dir else ""
         self._path: Path | None = None  # where `_stored` is
         self._stored: _StoredDrain | None = None
+        self._lock = ExitStack()
 
     @property
     def exists(self) -> bool:
@@ -68,31 +74,43 @@ class DrainFile:
 
     def restore(self, name: str, snapshot: Snapshot | None) -> tuple[Snapshot | None, FailingCheck | None]:
         """Read the file of the node called `name`. Return the snapshot to start from, and a drain to add."""
-        if not self._has_fixed_port:
+        if not (self._has_fixed_port or name):
             return snapshot, None
-        self._path = self._locate(name)
-        stored = self._stored = _read(self._path)
-        if stored is None:
+        self._path = self._find(name)
+        stored = _read(self._path)
+        if stored is None or not self._acquire(self._path):
             return snapshot, None
+        self._stored = stored
         if snapshot is not None and stored.data_dir == self._data_dir:
             if stored.is_copy:
                 return snapshot, None
             snapshot = replace(snapshot, identity=snapshot.identity.without_drain())
         return snapshot, None if stored.reason is None else FailingCheck("", stored.since, stored.reason)
 
-    def store(self, name: str, drain: FailingCheck | None, *, is_in_snapshot: bool) -> str:
+    def release(self) -> None:
+        """Unlock the file for the node's successor."""
+        self._lock.close()
+
+    def store(
+        self, name: str, drain: FailingCheck | None, *, is_in_snapshot: bool, is_name_shared: bool
+    ) -> str:
         """Make the file agree with the node's drain. Return why it does not, or "". Calls must not overlap.
 
-        `is_in_snapshot` says that the node has just saved the same state in its data directory.
+        `is_in_snapshot` says that the node has just saved the same state in its data directory, and
+        `is_name_shared` that another member on this host has the same name.
         """
-        if not self._has_fixed_port:
-            return "" if drain is None else "the program has no fixed port; set `listen` or node.data_dir"
+        has_own_name = bool(name) and (self.exists or not is_name_shared)
+        if drain is not None and not (self._has_fixed_port or has_own_name):
+            return "the program has no fixed port, so give it a `name` that no other node on this host has"
         former_dir = "" if self._stored is None else self._stored.data_dir
+        listen = self._settings.node.listen
         wanted = None
         if drain is not None:
-            wanted = _StoredDrain(drain.since, drain.why, self._data_dir or former_dir, is_in_snapshot)
+            wanted = _StoredDrain(
+                drain.since, drain.why, self._data_dir or former_dir, is_in_snapshot, listen
+            )
         elif former_dir not in ("", self._data_dir):
-            wanted = _StoredDrain(reason=None, data_dir=former_dir)
+            wanted = _StoredDrain(reason=None, data_dir=former_dir, listen=listen)
         path = self._locate(name)
         if (path, wanted) == (self._path, self._stored):
             return ""
@@ -107,6 +125,7 @@ class DrainFile:
         """Write `wanted` to `path`, and remove a file that is outdated by that. Blocks; raises OSError."""
         if wanted is not None:
             _write(path, wanted)
+            self._acquire(path)
         if self._path is not None and self.exists and (wanted is None or path != self._path):
             self._path.unlink(missing_ok=True)
             if self._path.parent.exists():
@@ -114,16 +133,43 @@ class DrainFile:
         self._path = path
         self._stored = wanted
 
+    def _acquire(self, path: Path) -> bool:
+        """Lock the file of a node without a fixed port. Return False if a running namesake holds the lock."""
+        self.release()
+        if self._has_fixed_port:
+            return True
+        with suppress(OSError):  # a file that cannot be locked still means a drain
+            file = self._lock.enter_context(path.open("rb"))
+            try:
+                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                self.release()
+                return False
+        return True
+
+    def _find(self, name: str) -> Path:
+        """Return the node's path or, if that has no file, one that it wrote with another cluster name."""
+        path = self._locate(name)
+        if os.path.isfile(path):
+            return path
+        node_part, _, _ = path.name.rpartition("-")
+        with suppress(OSError):
+            for other in path.parent.glob(f"{node_part}-*.drain"):
+                if (stored := _read(other)) is not None and stored.listen == self._settings.node.listen:
+                    return other
+        return path
+
     def _locate(self, name: str) -> Path:
         """Return the file's path, which is relative if the user has no home directory."""
         node = self._settings.node
-        port = advertised_address(self._settings).port
+        port = advertised_address(self._settings).port if self._has_fixed_port else 0
         own = [name, port] if name else [self._origin.hostname, node.listen]
-        digest = sha256(msgspec.json.encode([self._origin.machine_id, node.cluster, *own])).hexdigest()
+        node_digest = sha256(msgspec.json.encode([self._origin.machine_id, *own])).hexdigest()
+        cluster_digest = sha256(msgspec.json.encode(node.cluster)).hexdigest()
         state_home = os.environ.get("XDG_STATE_HOME", "")
         if not os.path.isabs(state_home):
             state_home = os.path.expanduser("~/.local/state")
-        return Path(state_home, "gossipd", f"{port}-{digest[:16]}.drain")
+        return Path(state_home, "gossipd", f"{port}-{node_digest[:16]}-{cluster_digest[:8]}.drain")
 
 
 def _read(path: Path) -> _StoredDrain | None:

@@ -124,9 +124,18 @@ def join(observer: Observer) -> Iterator[Join]:
 @pytest.mark.parametrize("text", [WITH_BLOCK, UNCLOSED, ASYNCIO], ids=["with", "unclosed", "asyncio"])
 def test_a_nameless_program_is_awaited_only_after_a_crash(observer: Observer, join: Join, text: str) -> None:
     for statement, verdict in ("sys.exit()", "final"), ("1 / 0", "awaited"):
-        program = join(text)
+        program = join(text, listen=f"{HOST}:{free_ports(1)[0]}")
         program.finish(statement)
         assert observer.wait_for_verdict(program) == verdict
+
+
+@pytest.mark.parametrize(("name", "verdict"), [("", "final"), ("api", "awaited")])
+def test_a_failed_program_on_any_port_is_awaited_only_by_name(
+    observer: Observer, join: Join, name: str, verdict: str
+) -> None:
+    program = join(name=name)
+    program.finish("1 / 0")
+    assert observer.wait_for_verdict(program) == verdict
 
 
 def test_a_killed_program_is_dead(observer: Observer, join: Join) -> None:

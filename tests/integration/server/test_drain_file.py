@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 import pytest
@@ -16,6 +16,7 @@ from gossip.server.drain_file import DrainFile
 from gossip.server.log.daemon_events import DrainResumed
 from tests.support.daemons import RecordingLog
 from tests.support.isolation import STATE_HOME
+from tests.support.polling import wait_until
 from tests.support.processes import HOST, free_ports
 
 
@@ -69,12 +70,50 @@ def test_a_drain_lasts_until_undrain(node: NodeSettings, name: str) -> None:
 def test_no_other_node_resumes_the_drain(node: NodeSettings) -> None:
     restart(node, "drain")
     other_port = f"{HOST}:{free_ports(1)[0]}"
-    for change in ({"name": "web-2"}, {"name": ""}, {"cluster": "staging"}, {"listen": other_port}):
+    other_ip = node.listen.replace(HOST, "127.0.0.2")
+    for change in (
+        {"name": "web-2"},
+        {"name": ""},
+        {"cluster": "staging", "listen": other_ip},
+        {"listen": other_port},
+    ):
         assert restart(replace(node, **change), "undrain") is None
     with running(node, has_fixed_port=False) as program:
         assert program.members()[0].drained is None
-        assert "no fixed port" in run_command(program, "drain").unsaved
     assert restart(node) == ""
+
+
+@pytest.mark.parametrize(("before", "after"), [("", "prod"), ("prod", ""), ("prod", "live")])
+def test_a_drain_outlasts_a_change_of_the_cluster_name(node: NodeSettings, before: str, after: str) -> None:
+    restart(replace(node, cluster=before), "drain disk")
+    assert restart(replace(node, cluster=after), "undrain") == "disk"
+    assert list_files() == []
+
+
+def run_program(name: str, *seeds: str) -> AbstractContextManager[Daemon]:
+    node = NodeSettings(listen=f"{HOST}:{free_ports(1)[0]}", name=name, join=seeds, shutdown_s=60.0)
+    return running(node, has_fixed_port=False)
+
+
+def test_a_program_on_any_port_keeps_its_drain_by_its_name() -> None:
+    with run_program("w1") as program:
+        assert run_command(program, "drain disk").unsaved == ""
+        with run_program("w1") as namesake:
+            assert namesake.members()[0].drained is None
+    with run_program("w2") as other:
+        assert other.members()[0].drained is None
+    with run_program("w1") as program:
+        assert program.members()[0].drained == "disk"
+        run_command(program, "undrain")
+    assert list_files() == []
+
+
+@pytest.mark.parametrize("name", ["w", ""])
+def test_a_program_on_any_port_needs_a_name_of_its_own(name: str) -> None:
+    with run_program(name) as first, run_program(name, str(first.address)) as second:
+        wait_until(lambda: len(second.members()) == 2)
+        assert "give it a `name`" in run_command(second, "drain").unsaved
+    assert list_files() == []
 
 
 @pytest.mark.parametrize("has_dir_at_undrain", [False, True])
