@@ -57,7 +57,7 @@ class Cluster(cluster.Members):
         tags: Mapping[str, str] | None = None,
         secret: str | PathLike[str] = "",
         settings: Mapping[str, Mapping[str, Any]] | None = None,
-        join_s: float = 2.0,
+        join_s: float | None = None,
         wait: bool = True,
     ) -> None:
         self._opened: cluster.Cluster | None = None
@@ -122,7 +122,7 @@ class Cluster(cluster.Members):
         try:
             for name in self._query_handlers:
                 await _run_in_thread(self._register_handler, asyncio.get_running_loop(), name)
-            if self._join_s:
+            if self._join_s != 0:
                 await _run_in_thread(self._opened.session.wait_until_joined, self._join_s)
         except BaseException:
             await self.close()

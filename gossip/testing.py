@@ -319,7 +319,7 @@ class _SimulatedSession:
         self._require_running()
         self._query_handlers = answers
 
-    def wait_until_joined(self, join_s: float) -> None:
+    def wait_until_joined(self, join_s: float | None) -> None:
         """Do nothing: `World.join` has already waited for the join."""
 
     def leave(self) -> None:

@@ -38,6 +38,7 @@ from gossip.core.views.selection import build_query, select
 _CHANGE_VISIBLE_TIMEOUT_S = 1.0
 _NO_WAIT_RESOLVE_TIMEOUT_S = 0.1  # the longest that DNS may block `Cluster(wait=False)`
 _QUERY_TIMEOUT_MAX_S = 600.0  # the longest timeout that a node accepts for a query
+_NOBODY_PROBLEM = "no member is in service"
 _Function = TypeVar("_Function", bound=QueryHandler)
 
 
@@ -182,7 +183,7 @@ class Cluster(Members):
         tags: Mapping[str, str] | None = None,
         secret: str | PathLike[str] = "",
         settings: Mapping[str, Mapping[str, Any]] | None = None,
-        join_s: float = 2.0,
+        join_s: float | None = None,
         wait: bool = True,
     ) -> None:
         """Start a node, and wait until it has joined the cluster.
@@ -196,8 +197,9 @@ class Cluster(Members):
         secret: the path of a file with the cluster secret, or with a pass for this host.
         settings: other settings by section, as in docs/SETTINGS.md: `{"gossip": {"interval_s": 1.0}}`.
             The arguments above override them.
-        join_s: how long to wait for the join, and for the first result of each health check. A timeout is
-            not an error: the node keeps trying.
+        join_s: the longest wait for the join, and for the first result of each health check. The default is
+            two seconds, or until the first attempt at joining has ended. A node that has not joined by then
+            logs a warning and keeps trying.
         wait: if False, return at once. Until the node is up, `members()` lists only this node, as `suspect`.
 
         Raise NodeFailed if the node cannot start. With `wait=False`, a later call raises it instead.
@@ -408,9 +410,9 @@ class Cluster(Members):
         """Send a query to all members that have these tags, and return one Answer per member.
 
         With `to`, query only that member and return a single Answer. A member that fails or does not reply
-        within `timeout_s` (at most 600) gets an Answer whose `problem` explains why. Queries are answered by
-        handlers registered with `answers`, and by hooks (docs/HOOKS.md). Raise Refused if the node rejects
-        the query.
+        within `timeout_s` (at most 600) gets an Answer whose `problem` explains why, and so does the
+        placeholder from `owner`. Queries are answered by handlers registered with `answers`, and by hooks
+        (docs/HOOKS.md). Raise Refused if the node rejects the query.
 
         >>> [answer.problem for answer in cluster.ask("load")]
         ['it has no hook for load']
@@ -418,6 +420,8 @@ class Cluster(Members):
         '4'
         """
         recipient = tags.pop("to") if isinstance(tags.get("to"), Member) else None
+        if recipient is not None and not recipient:
+            return Answer(recipient.address, name="", text="", problem=_NOBODY_PROBLEM, took_s=0.0)
         options = [] if recipient is None else [f"--to={recipient.address}"]
         options += [f"--timeout={min(timeout_s, _QUERY_TIMEOUT_MAX_S):g}", *_tag_options(self, tags)]
         lines = self.session.run_command("ask", "--json", *options, "--", name, text, is_slow=True)
@@ -446,7 +450,7 @@ class Cluster(Members):
             events.take(deadline.remaining_s)
 
 
-def _start_session(session: NodeSession, link: ControlClient, join_s: float) -> None:
+def _start_session(session: NodeSession, link: ControlClient, join_s: float | None) -> None:
     """Start `session` on an open connection; wait for the member list, then up to `join_s` to join.
 
     Close the session if this fails or is interrupted.
@@ -454,7 +458,7 @@ def _start_session(session: NodeSession, link: ControlClient, join_s: float) -> 
     try:
         session.start(lambda: link)
         session.wait_for_first_sync()
-        if join_s:
+        if join_s != 0:
             session.wait_until_joined(join_s)
     except BaseException:  # such as Ctrl-C
         session.close()
@@ -470,7 +474,7 @@ def _build_placeholder(selection: MemberSelection, tags: Mapping[str, object]) -
     """
     if not selection.tagged:
         raise NoMember(f"no live member has {_format_tags(tags)}; use set_tags to tag this node")
-    return Member(NOBODY_ADDRESS, tags=selection.tagged[0].tags, health="dead", ill="no member is in service")
+    return Member(NOBODY_ADDRESS, tags=selection.tagged[0].tags, health="dead", ill=_NOBODY_PROBLEM)
 
 
 def too_few_error(

@@ -24,6 +24,8 @@ from gossip.client.timeouts import to_lock_timeout
 from gossip.common.control.client import ControlClient
 
 _FIRST_SYNC_TIMEOUT_S = 30.0
+_SETTLE_S = 2.0  # for a seed that starts at the same time, and for health checks
+_JOIN_VERDICT_TIMEOUT_S = 30.0
 
 
 class Session(Protocol):
@@ -40,7 +42,7 @@ class Session(Protocol):
     def run_command(self, *words: str, is_slow: bool = False) -> list[str]: ...
     def subscribe(self, events: Events) -> None: ...
     def register_handlers(self, answers: QueryHandlers) -> None: ...
-    def wait_until_joined(self, join_s: float) -> None: ...
+    def wait_until_joined(self, join_s: float | None) -> None: ...
     def leave(self) -> None: ...
     def close(self) -> None: ...
 
@@ -99,17 +101,24 @@ class NodeSession:
         """Wait until the node has sent its member list. Return silently on timeout or failure."""
         self._ensure_feed().has_members.wait(_FIRST_SYNC_TIMEOUT_S)
 
-    def wait_until_joined(self, join_s: float) -> None:
-        """Wait up to `join_s` for the join and the first results of the checks. Warn if the join fails.
+    def wait_until_joined(self, join_s: float | None) -> None:
+        """Wait up to `join_s` for the join and the first results of the checks. Warn unless it has joined.
 
-        A program that asks `oldest` only once, right after its start, would otherwise find itself starting.
+        With None, wait `_SETTLE_S`, and then until the first attempt at joining has ended. A program that
+        asks `oldest` only once, right after its start, would otherwise skip its job because a seed is silent.
         """
         feed = self._ensure_feed()
-        if feed.is_settled.wait(to_lock_timeout(join_s)):
+        feed.is_settled.wait(_SETTLE_S if join_s is None else to_lock_timeout(join_s))
+        if join_s is None:
+            feed.has_join_verdict.wait(_JOIN_VERDICT_TIMEOUT_S)
+        if feed.is_closed or feed.replica.snapshot.has_joined:
             return
-        if feed.replica.is_alone and not feed.replica.snapshot.has_joined:
+        if feed.replica.is_alone:
             reason = feed.incomplete_reason or "no seed has responded"
             LOG.warning("%s is continuing without peers: %s", self.address, reason)
+        else:
+            reason = feed.incomplete_reason or "none of its peers has reached the cluster"
+            LOG.warning("%s has not joined yet, so it neither leads nor owns keys: %s", self.address, reason)
 
     @property
     def snapshot(self) -> MemberSnapshot:

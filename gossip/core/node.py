@@ -228,7 +228,7 @@ class Node:
             self._convergence,
             self._provenance,
             self._local,
-            self._initial_sync.completeness,
+            self._initial_sync,
         )
 
     @property
@@ -547,7 +547,8 @@ class Node:
         theirs = parse_pull(request)
         if theirs is None:
             return self.table.legacy.serve(client_host, now.mono)
-        uptime = self._refutations.build_uptime_line(now, self._initial_sync.find_own_stage(now.mono))
+        sync = self._initial_sync
+        uptime = self._refutations.build_uptime_line(now, sync.find_own_stage(now.mono), sync.join.stage)
         return self.anti_entropy.reply_to_pull(theirs, uptime, now)
 
     def handle_inbound_stream(

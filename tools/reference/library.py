@@ -27,7 +27,7 @@ PAGE_FILE: Final = DOCS_DIR / "API.md"
 # Attributes that have no underscore because other modules use them, but that are not a stable interface.
 INTERNAL: Final = {
     "Cluster": ("session", "from_session"),
-    "Events": ("put", "end"),
+    "Events": ("put", "end", "handle_join_change"),
     "World": ("instant", "carry_out", "leave", "ask"),
 }
 _ITERATORS: Final = (Events, Moves, BlockingIterator)  # returned by `Cluster`, and never created by programs

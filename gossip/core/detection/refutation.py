@@ -26,6 +26,7 @@ from gossip.core.settings import LiveSettings
 from gossip.core.uptime import tighten_bound
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import (
+    JoinStage,
     Refutation,
     SyncStage,
     Uptime,
@@ -72,9 +73,9 @@ class Refutations:
 
     # This node as the suspect.
 
-    def build_uptime_line(self, now: Instant, stage: SyncStage | None = None) -> bytes:
+    def build_uptime_line(self, now: Instant, *stages: SyncStage | JoinStage | None) -> bytes:
         """Return the `#uptime` line for a reply, with its newline. It is unsigned, so nobody can flood it."""
-        return encode_uptime(self._read_uptime(now), stage) + b"\n"
+        return encode_uptime(self._read_uptime(now), *stages) + b"\n"
 
     def answer_accusation(self, line: bytes, neighbour: Address, now: Instant) -> bytes | None:
         """Count a neighbour's `#suspect` line about this node. Return a refutation to flood, or None.

@@ -19,12 +19,13 @@ from math import inf
 from gossip.core.backoff import next_backoff_s
 from gossip.core.dissemination.completeness import Awaited, Completeness
 from gossip.core.dissemination.join import JoinSchedule
+from gossip.core.dissemination.join_progress import JoinProgress
 from gossip.core.dissemination.requests import RequestScheduler
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.membership.probe_queue import PendingProbe
 from gossip.core.wire.address import Address
 from gossip.core.wire.legacy_table import DecodedReply
-from gossip.core.wire.messages import SyncStage, find_uptime, parse_sync_stage
+from gossip.core.wire.messages import SyncStage, find_uptime, parse_join_stage, parse_sync_stage
 
 _FOUND_WITHIN_S = 2.0
 _MASS_START_PEERS = 2  # this many probing peers suggest that there are many more
@@ -32,12 +33,13 @@ _PULL_AGAIN_S, _PULL_AGAIN_MAX_S = 0.25, 3.0
 
 
 class InitialSync:
-    """Keep `completeness` current for a node that started at `now`. Call `update` after every handler."""
+    """Keep `completeness` and `join` current for a node started at `now`. Call `update` after handlers."""
 
     def __init__(
         self, membership: Membership, requests: RequestScheduler, join_schedule: JoinSchedule, now: float
     ) -> None:
         self.completeness = Completeness(now)
+        self.join = JoinProgress(membership, join_schedule)
         self._membership = membership
         self._table = membership.table
         self._requests = requests
@@ -56,7 +58,7 @@ class InitialSync:
 
     def observe_table(self, peer: Address, reply: DecodedReply, now: float) -> None:
         """Note a member's whole table, or all its differences from this node's, after they were merged."""
-        if self.completeness.is_final:
+        if self.completeness.is_final and self.join.stage is None:
             return
         for tombstone in self._membership.tombstones:
             record = tombstone.record
@@ -70,9 +72,12 @@ class InitialSync:
                 self._found_by = now - uptime.ms / 1000 + _FOUND_WITHIN_S
             # Releases up to 0.10.0 report no stage, so only their uptime shows that they may be waiting.
             self._has_voucher |= stage is None and uptime.ms >= 1000 * _FOUND_WITHIN_S
+            self.join.observe_table(peer, parse_join_stage(last_line))
         else:  # a native peer serves the legacy table if the request came late, and must be asked again
             member = self._table.members[peer]
-            self._has_voucher |= member.record is None or member.entry.line not in reply.seen
+            if member.record is None or member.entry.line not in reply.seen:
+                self._has_voucher = True
+                self.join.observe_table(peer, None)
         if stage is SyncStage.PROBING:
             self._probing_peers.add(peer)
         self._is_exhausted[peer] = stage is not SyncStage.PROBING and now >= self._found_by
@@ -90,7 +95,11 @@ class InitialSync:
 
     def next_due(self, now: float) -> float:
         """Return when to call `take_due_pulls`."""
-        if self.completeness.find_awaited(now) is None or self._find_missing() is not Awaited.VOUCHER:
+        if self.completeness.find_awaited(now) is None:
+            is_needed = self.join.stage is not None and len(self._table) > 0  # a member may have joined since
+        else:
+            is_needed = self._find_missing() is Awaited.VOUCHER
+        if not is_needed:
             return inf
         return max(self._found_by, self._pulled_at + self._pull_wait_s)
 
@@ -100,7 +109,16 @@ class InitialSync:
             return []
         self._pulled_at = now
         self._pull_wait_s = next_backoff_s(self._pull_wait_s, _PULL_AGAIN_S, _PULL_AGAIN_MAX_S)
-        return self._list_first_and_latest()
+        due = self._list_first_and_latest()
+        contact = self.join.contact
+        if (
+            self.join.stage is not None
+            and contact is not None
+            and contact in self._table
+            and contact not in due
+        ):
+            due.append(contact)
+        return due
 
     def _list_first_and_latest(self) -> list[Address]:
         native = (each for each in self._table.members if each in self._table.native_peers)
@@ -111,6 +129,7 @@ class InitialSync:
 
     def update(self, now: float, next_timer_at: float) -> None:
         """Update `completeness`. Time after `next_timer_at` is a local stall, which the deadline ignores."""
+        self.join.update()
         answered = len(self._table) - len(self._membership.restored)
         if self.completeness.is_final or not (answered or self.completeness.find_awaited(now)):
             return
@@ -120,6 +139,16 @@ class InitialSync:
         is_alone = len(self._probing_peers) < _MASS_START_PEERS
         congestion = self._membership.detector.congestion
         congestion.observe_join(is_joining_alone=is_alone and not self.completeness.is_final)
+
+    @property
+    def awaits_only_seeds(self) -> bool:
+        """Whether an incomplete list lacks at most some silent seeds, which no peer lists as members."""
+        if self.completeness.is_final or (len(self._table) > 0 and not self._has_voucher):
+            return False
+        if self._has_pending_members() or self._membership.candidates.list_unverified():
+            return False
+        seeds = self._membership.tombstones.seeds
+        return all(peer in seeds or peer in self._table for peer in self._requests)
 
     def _find_missing(self) -> Awaited | None:
         has_read_table = bool(self._is_exhausted)
@@ -133,7 +162,11 @@ class InitialSync:
 
     def _is_probing(self) -> bool:
         """Return whether any node that may be a member is still unverified."""
-        if self._membership.restored or self._listed_tombstones or self._awaits_reply():
+        return self._has_pending_members() or self._awaits_reply()
+
+    def _has_pending_members(self) -> bool:
+        """Return whether a saved, former or queued node may still turn out to be a member."""
+        if self._membership.restored or self._listed_tombstones:
             return True
         return any(self._may_be_member(probe.subject, [probe]) for probe in self._membership.probe_queue)
 

@@ -48,6 +48,7 @@ class JoinSchedule:
         self._addresses: dict[str, set[Address]] = {}  # by name, without this node's own
         self._is_seed = False  # whether a name leads to this node
         self._failed: set[Address] = set()  # addresses whose last pull yielded no member
+        self._tried: set[Address] = set()  # addresses with a join request that has ended
         self._reported: dict[str, set[str]] = {}  # by name, the reasons logged since it last led to a member
         self.failures: dict[str, ev.JoinFailed] = {}  # by name, the latest since then, logged or not
         self._settings = settings
@@ -92,9 +93,17 @@ class JoinSchedule:
         return 0 < len(self._names) == len(self._addresses) and not any(self._addresses.values())
 
     @property
-    def is_only_seed_up(self) -> bool:
-        """Whether this node is one of its seeds and all others have failed, as when it starts first."""
-        return self._is_seed and all(each <= self._failed for each in self._addresses.values())
+    def may_start_alone(self) -> bool:
+        """Whether this node has no seeds or is one of them, so that the other nodes will find it."""
+        return self._is_seed or not self._names
+
+    @property
+    def has_tried_all(self) -> bool:
+        """Whether the seeds were looked up, and each is a member or has had a join request that has ended."""
+        if not all(name in self._addresses or name in self.failures for name in self._names):
+            return False
+        seeds = (seed for name in self._names for seed in self._addresses.get(name, ()))
+        return all(seed in self._tried or seed in self._membership.table for seed in seeds)
 
     @property
     def awaits_seed(self) -> bool:
@@ -138,7 +147,9 @@ class JoinSchedule:
         own = self._membership.table.local_record.address
         self._addresses = {name: {*each} - {own} for name, each in found.items() if not isinstance(each, str)}
         self._is_seed = any(own in each for each in found.values() if not isinstance(each, str))
-        self._failed.intersection_update(set[Address]().union(*self._addresses.values()))
+        seeds = set[Address]().union(*self._addresses.values())
+        self._failed &= seeds
+        self._tried &= seeds
         unknown = ((name, reason) for name, reason in found.items() if isinstance(reason, str))
         return [event for name, reason in unknown for event in self._report(name, reason, None)]
 
@@ -150,6 +161,8 @@ class JoinSchedule:
         if isinstance(finished, ev.PullFinished) and finished.purpose is RequestPurpose.JOIN:
             self._answered = True
             self._busy_seeds.pop(finished.peer, None)
+        if isinstance(finished, ev.PullFinished | ev.PullFailed) and finished.purpose is RequestPurpose.JOIN:
+            self._tried.add(finished.peer)
         if isinstance(finished, ev.PullFailed):
             self._update_failures(finished)
         match finished:

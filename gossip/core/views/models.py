@@ -171,7 +171,9 @@ class NodeStatus(Struct, frozen=True):
     seed_failures: Mapping[str, JoinFailed] = {}  # the latest of each failing entry of `node.join`
     allowance_s: float = 0.0  # the extra time that it allows a silent member, because of its own lag
     drained_since: int | None = None  # in Unix seconds
-    is_only_seed_up: bool = False  # whether `node.join` leads to this node, and its other seeds have failed
+    is_in_cluster: bool = True  # whether it has reached or founded its cluster (`join_progress.py`)
+    has_tried_contacts: bool = True  # whether each seed and each saved member has replied or failed
+    awaits_only_seeds: bool = False  # whether its list lacks at most some seeds that no peer lists
 
     @property
     def blacklisted(self) -> int:

@@ -37,7 +37,7 @@ from gossip.core.wire.record import FINGERPRINT_SEPARATOR, Record
 
 if TYPE_CHECKING:
     from gossip.core.detection.self_check import SelfCheck
-    from gossip.core.dissemination.completeness import Completeness
+    from gossip.core.dissemination.initial_sync import InitialSync
     from gossip.core.dissemination.join import JoinSchedule
     from gossip.core.dissemination.requests import RequestScheduler
     from gossip.core.dissemination.streams import StreamOverlay
@@ -69,9 +69,10 @@ class NodeViews:
         convergence: ConvergenceTracker,
         provenance: Provenance,
         local: LocalNode,
-        completeness: Completeness,
+        initial_sync: InitialSync,
     ) -> None:
-        self.find_awaited = completeness.find_awaited
+        self.find_awaited = initial_sync.completeness.find_awaited
+        self._initial_sync = initial_sync
         self.fallback = FallbackResults(membership)
         self._local = local
         self._settings = settings
@@ -116,7 +117,9 @@ class NodeViews:
             is_partitioned=self_check.is_partitioned,
             clock_ahead_s=self_check.clock_ahead_s,
             is_bootstrap=self._join_schedule.leads_to_itself,
-            is_only_seed_up=self._join_schedule.is_only_seed_up,
+            is_in_cluster=self._initial_sync.join.stage is None,
+            has_tried_contacts=self._initial_sync.join.has_tried_contacts,
+            awaits_only_seeds=self._initial_sync.awaits_only_seeds,
             unhealthy_reason=None if own.health_failure is None else own.health_failure.why,
             failed_candidates=len(membership.tombstones) - len(listed),
             displaced=len(displaced),

@@ -4,7 +4,7 @@ A *request* is one line on a short TCP connection. A *stream* stays open and car
 
     request                           reply
     #ask [NONCES [uptime]]            direct probe: the peer's record, an ack, and on request #uptime RUN MS
-    #pull DIGESTS [EVENTS]            anti-entropy: #same, or differing buckets; then #uptime RUN MS [STAGE]
+    #pull DIGESTS [EVENTS]            anti-entropy: #same, or differing buckets; then #uptime RUN MS [STAGES]
     #stream FROM TO TIME KEY SIG      opens a stream: the peer's record
 
     on a stream
@@ -283,9 +283,22 @@ class SyncStage(Enum):
     IDLE = b"idle"  # it expects none, but no peer has vouched for that
 
 
-def encode_uptime(uptime: Uptime, stage: SyncStage | None = None) -> bytes:
-    """Build the `#uptime` line."""
-    return b"#uptime %d %d" % uptime + (b" " + stage.value if stage else b"")
+class JoinStage(Enum):
+    """How far a node is that has not joined its cluster yet (`dissemination/join_progress.py`)."""
+
+    ISOLATED = b"isolated"  # it has met none of its contacts
+    MET = b"met"  # it has met only contacts that were isolated
+
+
+def encode_uptime(uptime: Uptime, *stages: SyncStage | JoinStage | None) -> bytes:
+    """Build the `#uptime` line. A SyncStage must come first."""
+    return b" ".join([b"#uptime %d %d" % uptime, *(stage.value for stage in stages if stage)])
+
+
+def parse_join_stage(line: bytes) -> JoinStage | None:
+    """Return the join stage in an `#uptime` line, or None if it has none."""
+    fields = line.split(b" ")[3:5] if _UPTIME.fullmatch(line) else []
+    return next((stage for stage in JoinStage if stage.value in fields), None)
 
 
 def parse_sync_stage(line: bytes) -> SyncStage | None:

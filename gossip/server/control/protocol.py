@@ -182,6 +182,7 @@ class OverviewMessage(_ServerMessage, frozen=True, tag="picture"):
     unverified: list[str] | msgspec.UnsetType = msgspec.UNSET
     allow: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     has_joined: bool | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="joined")
+    is_joining: bool | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="joining")
 
 
 class TraceMessage(_ServerMessage, frozen=True, tag="trace"):

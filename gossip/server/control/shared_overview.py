@@ -12,7 +12,7 @@ from gevent.lock import Semaphore
 from msgspec import UNSET
 
 from gossip.core.settings import LiveSettings
-from gossip.server.api import NodeApi
+from gossip.server.api import JoinState, NodeApi
 from gossip.server.commands.overview import build_overview
 from gossip.server.control import protocol
 
@@ -32,12 +32,12 @@ class SharedOverview:
         why_incomplete: Callable[[], str | None],
         why_waiting: Callable[[], str | None],
         list_unverified: Callable[[], list[str]],
-        has_joined: Callable[[], bool],
+        find_join_state: Callable[[], JoinState],
     ) -> None:
         self._node = node
         self._why_incomplete = why_incomplete
         self._why_waiting = why_waiting
-        self._has_joined = has_joined
+        self._find_join_state = find_join_state
         self._settings = settings
         self._list_unverified = list_unverified
         self._lock = Semaphore()
@@ -52,11 +52,17 @@ class SharedOverview:
             if self._latest_build <= begun_before_request:
                 self._builds_begun += 1
                 reasons = self._why_incomplete(), self._why_waiting()  # first, because the build may yield
-                has_joined = self._has_joined()
+                join_state = self._find_join_state()
                 unverified = self._list_unverified()
                 allow = self._settings.current.gossip.allow or UNSET
                 message = protocol.OverviewMessage(
-                    0, build_overview(self._node), *reasons, unverified, allow, has_joined
+                    0,
+                    build_overview(self._node),
+                    *reasons,
+                    unverified,
+                    allow,
+                    has_joined=join_state is JoinState.JOINED,
+                    is_joining=join_state is JoinState.TRYING,
                 )
                 self._tail = protocol.encode_message(message).removeprefix(_HEAD % 0)
                 self._latest_build = self._builds_begun

@@ -22,7 +22,7 @@ from gossip.core.settings import LiveSettings
 from gossip.core.text import format_count
 from gossip.core.views.models import filter_former_members
 from gossip.core.wire.address import Address, is_loopback
-from gossip.server.api import Problem, RunningNode
+from gossip.server.api import JoinState, Problem, RunningNode
 from gossip.server.net.server import parse_listen_address
 from gossip.server.net.tls.errors import TlsReason
 from gossip.server.problems import own_problems, remedies
@@ -223,17 +223,19 @@ class Readiness:
         alone = f"the node knows no other member yet; waiting up to {FIRST_PEER_S:g} s for one to connect"
         return (self._has_other_seeds and self._why_not_joined()) or alone
 
-    def has_joined(self) -> bool:
-        """Return whether the node has joined or is its cluster's first member, so its program may take work.
+    def find_join_state(self) -> JoinState:
+        """Return whether the node's program may take work, and if not, whether that is still being decided.
 
-        If all workers share one list of seeds, the first to start finds none of the others. It may begin
-        alone if it is on that list, because the others will find it. Any other lone node may be cut off from
-        a running cluster, whose members still do all the work.
+        The node must be in its cluster, and have probed the members that its peers list: one of them may be
+        the leader. It need not wait for a silent seed that no peer lists.
         """
         status = self._node.status()
-        if self._has_joined or status.members > 1:
-            return self.why_incomplete() is None
-        return not self._seeds or status.is_only_seed_up
+        if not status.is_in_cluster:
+            is_trying = not status.has_tried_contacts or self._node.find_awaited() is Awaited.MEMBERS
+            return JoinState.TRYING if is_trying else JoinState.FAILED
+        if status.awaits_only_seeds or self.why_incomplete() is None:
+            return JoinState.JOINED
+        return JoinState.TRYING
 
     def why_incomplete(self) -> str | None:
         """Return why the node has not finished joining, or None.

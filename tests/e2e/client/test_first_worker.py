@@ -32,6 +32,27 @@ def test_a_worker_that_is_its_own_seed_leads_alone(listen: str, host: str, count
         assert first.oldest() == first.me
 
 
+def test_a_program_that_asks_once_outwaits_a_silent_seed() -> None:
+    with socket.create_server((HOST, 0)) as silent:
+        own = f"{HOST}:{free_ports(1)[0]}"
+        with Cluster([own, f"{HOST}:{silent.getsockname()[1]}"], listen=own) as worker:
+            assert worker.oldest() == worker.me
+
+
+def test_a_worker_waits_until_its_daemon_has_joined(caplog: pytest.LogCaptureFixture) -> None:
+    seed = f"{HOST}:{free_ports(1)[0]}"
+    with Cluster(seed, join_s=0) as daemon, Cluster(daemon.address, tags={"role": "w"}) as worker:
+        worker.wait_for(2, timeout_s=DEADLINE_S)
+        assert any(
+            text.startswith((f"{worker.address} has not joined", f"{worker.address} is continuing"))
+            for text in caplog.messages
+        )
+        answer = worker.ask("load", to=worker.owner("key", role="w"))
+        assert (answer.text, answer.problem) == ("", "no member is in service")
+        with Cluster(listen=seed):
+            wait_until(lambda: worker.oldest(role="w") == worker.me)
+
+
 def test_workers_with_one_list_of_seeds_have_one_leader() -> None:
     seeds = [f"{HOST}:{port}" for port in free_ports(3)]
     with (

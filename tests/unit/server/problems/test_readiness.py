@@ -17,6 +17,7 @@ from gossip.core.events import (
     RequestPurpose,
 )
 from gossip.core.settings import LiveSettings, NodeSettings, Settings
+from gossip.server.api import JoinState
 from gossip.server.problems.readiness import TICK_S, Readiness
 from tests.support.fake_node import OWN, PEER, FakeNodeApi
 from tests.support.metrics import settings_with_seeds
@@ -206,6 +207,24 @@ def test_a_node_among_waiting_peers_has_joined_but_serves_no_discovery() -> None
     health = Readiness(node, settings_with_seeds(str(PEER)))
     assert health.why_incomplete() is None
     assert "waiting for their own lists" in health.why_not_discoverable()
+
+
+@pytest.mark.parametrize(
+    ("fields", "state"),
+    [
+        ({"awaits_only_seeds": True}, JoinState.JOINED),
+        ({"awaits_only_seeds": True, "is_in_cluster": False}, JoinState.TRYING),
+        ({}, JoinState.TRYING),
+    ],
+)
+def test_a_worker_awaits_only_the_members_that_a_peer_lists(
+    monkeypatch: pytest.MonkeyPatch, fields: dict[str, bool], state: JoinState
+) -> None:
+    node = FakeNodeApi()
+    node.awaited = Awaited.MEMBERS
+    status = replace(node.status(), **fields)
+    monkeypatch.setattr(node, "status", lambda: status)
+    assert Readiness(node, settings_with_seeds(str(PEER))).find_join_state() is state
 
 
 def test_discovery_waits_for_saved_members_until_the_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:
