@@ -109,7 +109,7 @@ class NodeSession:
         """
         feed = self._ensure_feed()
         feed.is_settled.wait(_SETTLE_S if join_s is None else to_lock_timeout(join_s))
-        if join_s is None:
+        if join_s is None and not feed.replica.snapshot.has_joined:
             feed.has_join_verdict.wait(_JOIN_VERDICT_TIMEOUT_S)
         if feed.is_closed or feed.replica.snapshot.has_joined:
             return

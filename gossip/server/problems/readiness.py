@@ -231,8 +231,11 @@ class Readiness:
         """
         status = self._node.status()
         if not status.is_in_cluster:
-            is_trying = not status.has_tried_contacts or self._node.find_awaited() is Awaited.MEMBERS
-            return JoinState.TRYING if is_trying else JoinState.FAILED
+            # A seed that has just started is about to end its own first attempt.
+            awaits_peers = self._node.find_awaited() in (Awaited.MEMBERS, Awaited.VOUCHER)
+            if awaits_peers or not status.has_tried_contacts:
+                return JoinState.TRYING
+            return JoinState.FAILED
         if status.awaits_only_seeds or self.why_incomplete() is None:
             return JoinState.JOINED
         return JoinState.TRYING

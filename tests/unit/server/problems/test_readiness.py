@@ -227,6 +227,19 @@ def test_a_worker_awaits_only_the_members_that_a_peer_lists(
     assert Readiness(node, settings_with_seeds(str(PEER))).find_join_state() is state
 
 
+@pytest.mark.parametrize(
+    ("awaited", "state"), [(Awaited.VOUCHER, JoinState.TRYING), (None, JoinState.FAILED)]
+)
+def test_a_worker_gives_an_isolated_seed_time_to_join(
+    monkeypatch: pytest.MonkeyPatch, awaited: Awaited | None, state: JoinState
+) -> None:
+    node = FakeNodeApi()
+    node.awaited = awaited
+    status = replace(node.status(), is_in_cluster=False)
+    monkeypatch.setattr(node, "status", lambda: status)
+    assert Readiness(node, settings_with_seeds(str(PEER))).find_join_state() is state
+
+
 def test_discovery_waits_for_saved_members_until_the_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     node = FakeNodeApi()
     health = Readiness(node, settings_with_seeds())
