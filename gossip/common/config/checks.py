@@ -163,16 +163,22 @@ def _parse_headers(texts: Sequence[str], *, has_credentials: bool) -> tuple[tupl
 
 
 def find_scope_warnings(settings: Settings) -> Iterator[str]:
-    """Yield a warning for each item of an `affects` list that widens its check to the whole host.
+    """Yield a warning for each item of an `affects` list that matches no tag.
 
     This is no error, because the tag may come from the node's certificate, or be set at run time.
     """
     for name, check in resolve_checks(settings.checks, settings.health).items():
-        for item in find_unmatched_items(check.affects or (), settings.tags.items()):
+        widening = find_unmatched_items(check.affects or (), settings.tags.items())
+        for item in check.affects or ():
+            if item in widening:
+                effect = "a failure takes the whole host out of service unless the node has that tag"
+            elif find_unmatched_items([item], settings.tags.items()):
+                effect = "this item has no effect"
+            else:
+                continue
             yield (
-                f"checks.{abbreviate(name)}.affects: {format_value(item)} is not in [tags], so a failure "
-                "takes the whole host out of service unless the node has that tag; name a port tag, "
-                "or a tag as KEY=VALUE"
+                f"checks.{abbreviate(name)}.affects: {format_value(item)} is not in [tags], so {effect}; "
+                "name a port tag, or a tag as KEY=VALUE"
             )
 
 

@@ -26,12 +26,13 @@ _TEXT_IN_WORD: Final = r"(?<=[^&;])[&;](?=[\w.$%\[\]-]+=)"
 _TEXT_IN_URL: Final = r"(?<!&)&(?=\w)|(?<=\w/)\$(?=[a-z])"
 # Double quotes keep operators from a shell, but not these. Any other `$` may be text, as awk's `$NF` is.
 _EXPANSION_IN_QUOTES: Final = re.compile(
-    r'"(?:\$(?:\(|\{[A-Za-z_]|[A-Z_]{3})'
-    r'|(?:\\.|[^"\\])*?(?:\$(?:\{[A-Z]|GOSSIPD_|SERF_)|[ =:/@]\$[A-Z_]{3}))'
+    r'"(?:\$(?:\(|\{[A-Za-z_]|(?!N[FR]\b|ARGV|ENV\b)[A-Z_]{2})'
+    r'|(?:\\.|[^"\\])*?(?:\$(?:\{[A-Z]|GOSSIPD_|SERF_)|[ =:/@]\$(?!N[FR]\b|ARGV|ENV\b)[A-Z_]{2}))'
 )
 _HOME_IN_PROGRAM: Final = re.compile(r'^"?\$(?:HOME|\{HOME\})(?=/)')  # `expand_path` expands it
 _SHELL: Final = re.compile(r"(?:a|ba|da|k|z)?sh|su|runuser|flock|ssh|check_by_ssh")
 _ALTERNATIVES: Final = re.compile(r"[^|&;<>`]+(?:\|[^|&;<>`]+)+")
+_FILTERS: Final = ("grep", "egrep", "wc", "head", "tail", "awk", "sed", "cut", "sort", "xargs", "jq")
 _PATTERN_TOOLS: Final = ("grep", "egrep", "pgrep", "pkill")
 # Other programs, such as find and rsync, may expand `~` and `*` themselves, or take them as a pattern.
 _FILE_TOOLS: Final = ("test", "[", "ls", "cat", "grep", "stat", "df", "du", "rm", "cp", "mv", "touch")
@@ -87,7 +88,7 @@ def _is_argument(word: str, before: Sequence[str], after: Sequence[str]) -> bool
     operands = [basename(each) for each in before if not each.startswith("-")]
     if not operands:
         return False
-    if "ssh" in operands[:-1] and operands[0] in ("ssh", "sudo", "timeout", "env"):
+    if "ssh" in operands[:-1] and operands[0] in ("ssh", "sshpass", "sudo", "timeout", "env"):
         return True  # the remote shell interprets all of it
     if not after and re.fullmatch(r"-\w*c", before[-1]) and any(map(_SHELL.fullmatch, operands)):
         return True
@@ -96,7 +97,7 @@ def _is_argument(word: str, before: Sequence[str], after: Sequence[str]) -> bool
         return True  # for find
     if word in ("|", ";", "&"):  # as in `cut -d ; -f 1`: no command begins with a dash
         return bool(after) and after[0].startswith("-")
-    if any(each.startswith("-") for each in after):  # as in `pgrep nginx|wc -l`
+    if word.rpartition("|")[2] in _FILTERS:  # as in `pgrep nginx|wc -l`
         return False
     return operands[-1] in _PATTERN_TOOLS and bool(_ALTERNATIVES.fullmatch(word))
 
@@ -107,7 +108,7 @@ def _find_syntax_in_word(word: str, before: Sequence[str]) -> str:
     if operator := _OPERATOR.search(unquoted):
         return operator[0]
     has_shell = any(_SHELL.fullmatch(basename(each)) for each in before)
-    if has_shell and any(re.fullmatch(r"-\w*[cC]|--command", each) for each in before):
+    if has_shell and any(re.fullmatch(r"-\w*[cC]|--command.*", each) for each in (*before, word)):
         return ""
     if any(map(_EXPANSION_IN_QUOTES.match, _QUOTED_PART.findall(word))):
         return "$"

@@ -226,6 +226,12 @@ class Membership:
         events = self.hosts.follow_up_removal(tombstone, now)
         if tombstone.has_died:
             events += self.presumed.observe_death(tombstone, self._count_failing)
+        if tombstone.is_presumed and self.hears_a_neighbour():
+            # All streams lead to this host, and so may the next pulls. One probe tells if the network works.
+            own_ip = self.table.local_record.address.host
+            others = (each for each in self.table if each.host != own_ip and each not in self.detector)
+            if peer := next(others, None):
+                self.schedule_probe(peer, now)
         tombstone.is_flap = is_flap
         return events + self._count_flap(address, now) if is_flap else events
 

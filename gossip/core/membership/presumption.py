@@ -47,7 +47,9 @@ class PresumedHosts:
 
     def resume(self) -> None:
         """Continue with the tombstones that were restored from a snapshot."""
-        self._latest = max(self._list_hosts(), key=lambda tombstone: tombstone.since, default=None)
+        for tombstone in self._list_hosts():
+            if self._is_latest(tombstone):
+                self._latest = tombstone
 
     def observe_death(self, tombstone: Tombstone, count_failing: Callable[[], int]) -> list[Event]:
         """Presume a host that has just died, if it was the last peer or all neighbours fail with it.
@@ -55,7 +57,7 @@ class PresumedHosts:
         A node that is cut off loses its members a few at a time. If those that it has not yet probed ranked
         higher meanwhile, the last of fifty servers would get the traffic of all.
         """
-        if self._hears_other_host(tombstone):
+        if self._hears_other_host(tombstone) or not self._is_latest(tombstone):
             return []
         has_peers = any(self._iter_other_hosts(tombstone))
         if has_peers and count_failing() < 2:  # a node need not have streams
@@ -83,6 +85,13 @@ class PresumedHosts:
             tombstone.is_presumed = False
             self._table.changes.mark(tombstone.address)
         return [MemberPresumed(tombstone.address, "dead") for tombstone in hosts]
+
+    def _is_latest(self, tombstone: Tombstone) -> bool:
+        """Return whether a tombstone may become `_latest`.
+
+        That of a program on this host may not while other hosts are presumed, or its restart would end that.
+        """
+        return self._latest is None or self._proves_network(tombstone.address, self._latest)
 
     def _proves_network(self, peer: Address, lost: Tombstone) -> bool:
         """Return whether contact with `peer` shows that this node could have reached the lost host too."""

@@ -55,6 +55,7 @@ _OUTCOME_TEXTS: Final = {
     local_install.PACKAGE_STAYS: "removed, except for the Debian package; run `apt remove gossipd`",
 }
 _SEED_WAIT_S: Final = 5.0  # how long to wait for slower hosts that could serve as seeds
+_LOGIN_WAIT_S: Final = 30.0  # how long running nodes wait for a host at which a former run may have stopped
 _POLL_INTERVAL_S: Final = 0.1
 _SEEDS_MAX: Final = 3
 _REQUIRED_BYTES: Final = 100 << 20  # unpacked, copied and compiled
@@ -397,12 +398,15 @@ class RemoteInstaller:
         is_running = remote.facts.is_running
         if is_running:
             self._fleet.board.update(host.destination, "waiting for other hosts to finish")
-            while self._may_be_unfinished and not remote.facts.is_unfinished:
+            while self._awaits_unfinished_host() and not remote.facts.is_unfinished:
                 if self._fleet.stopped.wait(_POLL_INTERVAL_S):
                     raise DeployError("interrupted")
         with self._restart_lock if is_running else nullcontext():
             if is_running and self._broken_host:
-                raise DeployError(f"left unchanged because {self._broken_host} is not ready")
+                raise DeployError(
+                    f"left unchanged because {self._broken_host} is not ready; "
+                    "to go on regardless, leave that host out"
+                )
             try:
                 remote.run_program(args, secret, on_output)
             except DeployError as error:
@@ -414,6 +418,12 @@ class RemoteInstaller:
                         f"{error} (the package is installed, but the old node still runs)"
                     ) from None
                 raise
+
+    def _awaits_unfinished_host(self) -> bool:
+        """Return whether another host may have to take the first turn. A stalled login holds up nobody."""
+        if time.monotonic() < self._first_connected_at + _LOGIN_WAIT_S:
+            return bool(self._may_be_unfinished)
+        return any(each in self._facts for each in self._may_be_unfinished.copy())
 
     def _choose_seeds(self, destination: str) -> list[str]:
         """Return up to three addresses of other hosts for `destination` to join, running nodes first.

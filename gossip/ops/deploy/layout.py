@@ -16,7 +16,7 @@ COPY_DIR: Final = "/opt/gossipd/lib"  # used if the service cannot read the prog
 LAUNCHER_FILE: Final = "/usr/local/bin/gossipd"
 UNIT_FILE: Final = "/etc/systemd/system/gossipd.service"
 PENDING_CHANGES_FILE: Final = "/run/gossipd-install"  # paths changed since the service started
-# Exists from the restart of a running node until the node is ready and the checks that it names pass.
+# Exists from the restart of a running node until the node is ready and its checks pass, or it is drained.
 WATCHED_CHECKS_FILE: Final = f"{DATA_DIR}/install-checks"
 ENABLE_LINK: Final = "/etc/systemd/system/multi-user.target.wants/gossipd.service"
 DROP_IN_DIR: Final = f"{UNIT_FILE}.d"  # written by `systemctl edit`
@@ -28,7 +28,7 @@ SHADOWING_PATHS: Final = (
     COPY_DIR,
 )  # would take precedence over the package
 # What `uninstall` removes, in this order, and what `--purge` removes in addition.
-UNINSTALL_PATHS: Final = (ENABLE_LINK, *SHADOWING_PATHS)
+UNINSTALL_PATHS: Final = (ENABLE_LINK, *SHADOWING_PATHS, WATCHED_CHECKS_FILE)
 PURGE_PATHS: Final = (DROP_IN_DIR, CONFIG_DIR, DATA_DIR, LOG_DIR, USER)
 # A manual installation, as the first release's manual described it.
 MANUAL_INSTALL_DIR: Final = "/opt/gossipd"

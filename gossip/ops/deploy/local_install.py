@@ -160,7 +160,7 @@ def _run_service(action: str, plan: PlannedSettings, target: InstallTarget) -> s
 
 
 def _require_passing_checks(target: InstallTarget, watched: Mapping[str, CheckSettings]) -> None:
-    """Wait for the `watched` checks, and remove their record once they pass.
+    """Wait for the `watched` checks, and then remove their record.
 
     Raises DeployError if one fails, unless it is advisory or the host is drained.
     """
@@ -171,15 +171,13 @@ def _require_passing_checks(target: InstallTarget, watched: Mapping[str, CheckSe
             _print_line(WARNING_PREFIX + text)
         else:
             broken[name] = text
-    if not broken:
-        target.locate(layout.WATCHED_CHECKS_FILE).unlink(missing_ok=True)
-    elif restart_checks.is_drained():
-        print_lines(WARNING_PREFIX + text for text in broken.values())
-    else:
+    if broken and not restart_checks.is_drained():
         raise DeployError(
             f"{'; also '.join(broken.values())}; correct the check or repair the service. "
             "To go on regardless, run `gossipd drain` on this host, or leave the host out"
         )
+    print_lines(WARNING_PREFIX + text for text in broken.values())
+    target.locate(layout.WATCHED_CHECKS_FILE).unlink(missing_ok=True)
 
 
 def _warn_about_settings(plan: PlannedSettings, *, is_being_secured: bool) -> None:

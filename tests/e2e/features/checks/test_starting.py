@@ -192,3 +192,13 @@ def test_a_failing_check_of_a_restarted_program_keeps_failing_with_its_latest_re
     status.write_text("8")
     with Cluster(listen=f"{HOST}:{port}", settings=own) as cluster:
         wait_until(lambda: cluster.members()[0].ill == "ready fails: exit status 8")
+
+
+def test_a_failing_check_is_not_presumed_to_pass_under_a_new_name(spawn, tmp_path):
+    (port,) = free_ports(1)
+    own = ("--name", "db", *settings(node__data_dir=tmp_path, health__startup_s=0, health__timeout_s=600))
+    replica = spawn(Node, port, *own, *settings(checks__primary="exec:false"))
+    wait_until(lambda: str(row_of(replica, "db").get("ill")).startswith("primary fails"))
+    assert replica.stop() == 0
+    replica = spawn(Node, port, *own, *settings(checks__leader="exec:sleep 600"))
+    assert row_of(replica, "db")["ill"] == "starting: waiting for leader"

@@ -76,7 +76,10 @@ def test_a_broken_check_stops_every_run_until_it_is_removed_or_the_host_is_drain
     node.ask("drain")
     run_again("checks.shop=exec:false")
     assert capsys.readouterr().out.startswith("warning: health check shop fails")
-    assert target.exists(layout.WATCHED_CHECKS_FILE)
+    node.ask("undrain")  # a replica's check fails for good
+    run_again("checks.shop=exec:false")
+    assert not target.exists(layout.WATCHED_CHECKS_FILE)
+    restart_checks.record_checks(target, ["shop"])
     run_again()
     assert not target.exists(layout.WATCHED_CHECKS_FILE)
     assert node.stop() == 0

@@ -325,7 +325,7 @@ def test_no_node_restarts_after_one_that_is_not_ready_again(
     assert advice.startswith("3 of 3 failed")
     ended = sorted(line.split("  ")[-1] for line in said)
     if change:
-        assert re.fullmatch(r"left unchanged because web-[12] is not ready", ended.pop(0))
+        assert re.fullmatch(r"left unchanged because web-[12] is not ready; .*", ended.pop(0))
     assert all(line.startswith("not ready: x") for line in ended)
     assert sorted(told) == [
         ("web-1", "waiting for other hosts to finish"),

@@ -77,6 +77,7 @@ def test_the_suggested_form_does_what_was_meant(command, operator, output):
         'curl "http://127.0.0.1:$PORT/health"',
         'bash notify.sh "$GOSSIPD_MEMBER_NAME"',
         "pgrep -c nginx|grep -qx 4",
+        'ping -c1 "$IP"',
     ],
 )
 def test_other_commands_that_would_not_do_what_they_say_are_refused(command):
@@ -98,6 +99,9 @@ def test_other_commands_that_would_not_do_what_they_say_are_refused(command):
         "curl http://h/odata/$metadata;v=1",
         "curl -d a=1&b=2 http://h/",
         "pgrep -f nginx|apache2",
+        "pgrep -f nginx|apache2 -u www-data",
+        'check_by_ssh --command="ls $HOME/x"',
+        'perl -e "exit $ARGV[0]" 0',
         "cut -d ; -f 1 /etc/x",
         "ssh -i ~/key db-1 pg_isready && test -e $HOME/up",
         "${HOME}/bin/check pa$word #ops",

@@ -113,11 +113,16 @@ def test_the_list_survives_a_restart_behind_the_firewall(cut_off_for_s):
     assert site.watch(30) == {frozenset(site.servers)}
 
 
-def test_a_program_on_the_same_host_is_no_sign_of_a_network():
-    site = Site(3)
+def add_program(site):
     local = Address(BALANCER.host, 6001)
     site.add_node(load_settings(sets=[f"node.listen={local}", f"node.join={BALANCER}"]), local)
     site.run_for(10)
+    return local
+
+
+def test_a_program_on_the_same_host_is_no_sign_of_a_network():
+    site = Site(3)
+    local = add_program(site)
     site.network.filters.append(isolate({BALANCER, local}))
     site.streams.watch_for_silence()
     assert site.watch(40) == {frozenset(site.servers)}
@@ -133,3 +138,15 @@ def test_clients_hear_when_the_operator_removes_a_presumed_host(command):
     out = getattr(balancer.node, command)(server, site.read_clock(balancer))
     assert MemberPresumed(server, "dead") in out.events
     assert site.listed() == set()
+
+
+def test_a_crash_of_a_program_on_the_same_host_does_not_end_the_last_list():
+    site = Site(3)
+    local = add_program(site)
+    site.network.filters.append(isolate({BALANCER, local}))
+    site.streams.watch_for_silence()
+    site.run_for(30)
+    site.kill(local)
+    site.run_for(8)
+    site.restart(local, keep_snapshot=False)
+    assert site.watch(20) == {frozenset(site.servers)}

@@ -82,8 +82,11 @@ def test_a_scope_that_matches_no_tag_causes_a_warning():
         f"checks.a={REDIS}",
         "checks.a.affects=redis,role=web,role=db,htpp",
     ]
-    (warning,) = find_setting_warnings(load_settings(sets=sets))
-    assert warning.startswith('checks.a.affects: "htpp" is not in [tags]')
+    other_value, other_name = find_setting_warnings(load_settings(sets=sets))
+    assert other_value.startswith('checks.a.affects: "role=db" is not in [tags], so this item has no effect')
+    assert other_name.startswith(
+        'checks.a.affects: "htpp" is not in [tags], so a failure takes the whole host'
+    )
 
 
 @pytest.mark.parametrize(

@@ -83,9 +83,9 @@ def test_a_host_is_starting_until_each_check_has_passed(start: Callable[..., Hos
     assert host.results == {"db": None}
     (tmp_path / "up").touch()
     host.wait_starting(slow="")
-    assert not BootMarker(str(tmp_path), A).is_set()
+    assert not BootMarker(str(tmp_path), A).has_started()
     host.checker.configure({"web": checks["web"]}, PATIENT)
-    assert host.reports[-1] == {} and BootMarker(str(tmp_path), A).is_set()
+    assert host.reports[-1] == {} and BootMarker(str(tmp_path), A).has_started()
 
 
 def test_a_start_that_lasts_is_a_failure_and_still_starting(start: Callable[..., Host]) -> None:
@@ -190,7 +190,7 @@ def test_renaming_a_starting_check_does_not_put_the_host_in_service(
     host = start({"web": SLOW})
     host.checker.configure({"shop": SLOW}, PATIENT)
     assert host.reports == [{"web": ""}, {"shop": ""}]
-    assert not BootMarker(str(tmp_path), A).is_set()
+    assert not BootMarker(str(tmp_path), A).has_started()
 
 
 def test_a_result_expires_while_the_check_cannot_run(
@@ -216,10 +216,10 @@ def test_a_huge_boot_marker_counts_as_a_reboot_and_is_kept(tmp_path: Path) -> No
     with (tmp_path / f"{A.file_name}.boot").open("wb") as file:
         file.truncate(2 * 10**9)
     marker = BootMarker(str(tmp_path), A)
-    assert not marker.is_set()
+    assert not marker.has_started()
     marker.set()
     (kept,) = tmp_path.glob("*.damaged-1")
-    assert marker.is_set() and kept.stat().st_size == 2 * 10**9
+    assert marker.has_started() and kept.stat().st_size == 2 * 10**9
     kept.unlink()
 
 
@@ -227,7 +227,7 @@ def test_without_a_usable_directory_every_start_is_a_reboot(tmp_path: Path) -> N
     for directory in ("", str(tmp_path / "missing")):
         marker = BootMarker(directory, A)
         marker.set()
-        assert not marker.is_set()
+        assert not marker.has_started()
 
 
 @pytest.mark.parametrize("room", range(22, 200, 7))
