@@ -76,11 +76,10 @@ class DrainFile:
         """Read the file of the node called `name`. Return the snapshot to start from, and a drain to add."""
         if not (self._has_fixed_port or name):
             return snapshot, None
-        self._path = self._find(name)
-        stored = _read(self._path)
-        if stored is None or not self._acquire(self._path):
+        self._adopt(self._find(name))
+        stored = self._stored
+        if stored is None:
             return snapshot, None
-        self._stored = stored
         if snapshot is not None and stored.data_dir == self._data_dir:
             if stored.is_copy:
                 return snapshot, None
@@ -99,6 +98,9 @@ class DrainFile:
         `is_in_snapshot` says that the node has just saved the same state in its data directory, and
         `is_name_shared` that another member on this host has the same name.
         """
+        path = self._locate(name)
+        if drain is None and name and not (self._has_fixed_port or self.exists):
+            self._adopt(path)  # a namesake that has crashed may have left its drain behind
         has_own_name = bool(name) and (self.exists or not is_name_shared)
         if drain is not None and not (self._has_fixed_port or has_own_name):
             return "the program has no fixed port, so give it a `name` that no other node on this host has"
@@ -111,7 +113,6 @@ class DrainFile:
             )
         elif former_dir not in ("", self._data_dir):
             wanted = _StoredDrain(reason=None, data_dir=former_dir, listen=listen)
-        path = self._locate(name)
         if (path, wanted) == (self._path, self._stored):
             return ""
         try:
@@ -132,6 +133,13 @@ class DrainFile:
                 sync_directory(self._path.parent)
         self._path = path
         self._stored = wanted
+
+    def _adopt(self, path: Path) -> None:
+        """Make `path` this node's file, and read it unless it belongs to a running namesake."""
+        self._path = path
+        stored = _read(path)
+        if stored is not None and self._acquire(path):
+            self._stored = stored
 
     def _acquire(self, path: Path) -> bool:
         """Lock the file of a node without a fixed port. Return False if a running namesake holds the lock."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
@@ -29,6 +29,7 @@ def node() -> NodeSettings:
 def running(node: NodeSettings, log: RecordingLog | None = None, **options: bool) -> Iterator[Daemon]:
     settings = Settings(node=node)
     daemon = Daemon(settings, log or RecordingLog(), drain_file=DrainFile(settings, **options))
+    daemon.has_fixed_port = options.get("has_fixed_port", True)
     first_record = daemon.driver.node.local_record
     daemon.start()
     try:
@@ -106,6 +107,25 @@ def test_a_program_on_any_port_keeps_its_drain_by_its_name() -> None:
         assert program.members()[0].drained == "disk"
         run_command(program, "undrain")
     assert list_files() == []
+
+
+def test_a_drain_ends_with_a_program_that_a_namesake_has_replaced() -> None:
+    with ExitStack() as later, run_program("w") as old:
+        run_command(old, "drain")
+        later.enter_context(run_program("w", str(old.address)))
+        wait_until(lambda: len(old.members()) == 2)
+    assert list_files() == []
+
+
+def test_undrain_removes_the_drain_of_a_namesake_only_once_that_has_ended() -> None:
+    with ExitStack() as later:
+        with run_program("w") as old:
+            run_command(old, "drain")
+            new = later.enter_context(run_program("w"))
+            run_command(new, "undrain")
+        assert len(list_files()) == 1
+        run_command(new, "undrain")
+        assert list_files() == []
 
 
 @pytest.mark.parametrize("name", ["w", ""])
