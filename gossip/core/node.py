@@ -518,7 +518,9 @@ class Node:
     def _first_request(self, peer: Address, purpose: RequestPurpose, now: Instant) -> SendRequest:
         """Open a request to a node that is treated as unknown: a pull if it cannot be a legacy peer."""
         may_send = legacy.may_send_first(self._settings.current, known=None)
-        payload = self.anti_entropy.build_pull(now) if may_send else b""
+        # A `#same` would not show who a seed is. It may be this node, by another address.
+        wanted = [self.local_record.address] if purpose is RequestPurpose.JOIN else []
+        payload = self.anti_entropy.build_pull(now, *wanted) if may_send else b""
         return self._requests.open(peer, purpose, now, payload)
 
     # Inbound requests and streams.

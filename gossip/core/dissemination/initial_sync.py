@@ -110,19 +110,17 @@ class InitialSync:
         self._pulled_at = now
         self._pull_wait_s = next_backoff_s(self._pull_wait_s, _PULL_AGAIN_S, _PULL_AGAIN_MAX_S)
         due = self._list_first_and_latest()
-        contact = self.join.contact
-        if (
-            self.join.stage is not None
-            and contact is not None
-            and contact in self._table
-            and contact not in due
-        ):
-            due.append(contact)
+        if self.join.stage is not None:
+            seeds = filter(self._join_schedule.is_seed, self._list_reachable())
+            due += [seed for seed in seeds if seed not in due][:1]
         return due
 
-    def _list_first_and_latest(self) -> list[Address]:
+    def _list_reachable(self) -> list[Address]:
         native = (each for each in self._table.members if each in self._table.native_peers)
-        members = [*filter(self._membership.detector.is_reachable, native)]
+        return [*filter(self._membership.detector.is_reachable, native)]
+
+    def _list_first_and_latest(self) -> list[Address]:
+        members = self._list_reachable()
         return members if len(members) <= 2 else [members[0], members[-1]]
 
     # The decision.

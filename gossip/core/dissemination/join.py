@@ -46,9 +46,9 @@ class JoinSchedule:
         self._postponed: list[Address] = []  # got no request slot at the last attempt; longest wait first
         self._names: tuple[str, ...] = ()
         self._addresses: dict[str, set[Address]] = {}  # by name, without this node's own
-        self._is_seed = False  # whether a name leads to this node
         self._failed: set[Address] = set()  # addresses whose last pull yielded no member
-        self._tried: set[Address] = set()  # addresses with a join request that has ended
+        self._tried: set[Address] = set()  # addresses with a request that has ended
+        self._senders: dict[Address, Address] = {}  # by seed, the other address that it advertises
         self._reported: dict[str, set[str]] = {}  # by name, the reasons logged since it last led to a member
         self.failures: dict[str, ev.JoinFailed] = {}  # by name, the latest since then, logged or not
         self._settings = settings
@@ -95,11 +95,19 @@ class JoinSchedule:
     @property
     def may_start_alone(self) -> bool:
         """Whether this node has no seeds or is one of them, so that the other nodes will find it."""
-        return self._is_seed or not self._names
+        return not self._names or self.is_seed(self._membership.table.local_record.address)
+
+    def is_seed(self, address: Address) -> bool:
+        """Return whether an entry of `node.join` leads to the node that advertises `address`."""
+        return address in self._membership.tombstones.seeds or address in self._senders.values()
+
+    def observe_sender(self, seed: Address, sender: Address) -> None:
+        """Note who has replied to a join request. Behind NAT or a floating IP, the two addresses differ."""
+        self._senders[seed] = sender
 
     @property
     def has_tried_all(self) -> bool:
-        """Whether the seeds were looked up, and each is a member or has had a join request that has ended."""
+        """Whether the seeds were looked up, and each is a member or has had a request that has ended."""
         if not all(name in self._addresses or name in self.failures for name in self._names):
             return False
         seeds = (seed for name in self._names for seed in self._addresses.get(name, ()))
@@ -146,10 +154,10 @@ class JoinSchedule:
         """Store each name's addresses or lookup error. Return JoinFailed for errors not yet reported."""
         own = self._membership.table.local_record.address
         self._addresses = {name: {*each} - {own} for name, each in found.items() if not isinstance(each, str)}
-        self._is_seed = any(own in each for each in found.values() if not isinstance(each, str))
         seeds = set[Address]().union(*self._addresses.values())
         self._failed &= seeds
         self._tried &= seeds
+        self._senders = {seed: sender for seed, sender in self._senders.items() if seed in seeds}
         unknown = ((name, reason) for name, reason in found.items() if isinstance(reason, str))
         return [event for name, reason in unknown for event in self._report(name, reason, None)]
 
@@ -161,8 +169,8 @@ class JoinSchedule:
         if isinstance(finished, ev.PullFinished) and finished.purpose is RequestPurpose.JOIN:
             self._answered = True
             self._busy_seeds.pop(finished.peer, None)
-        if isinstance(finished, ev.PullFinished | ev.PullFailed) and finished.purpose is RequestPurpose.JOIN:
-            self._tried.add(finished.peer)
+        if isinstance(finished, ev.PullFinished | ev.PullFailed) and self._names:
+            self._tried.add(finished.peer)  # a saved seed gets probes and retries instead of joins
         if isinstance(finished, ev.PullFailed):
             self._update_failures(finished)
         match finished:

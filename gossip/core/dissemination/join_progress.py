@@ -4,12 +4,12 @@ Having members does not show that. A worker and its host's daemon know each othe
 never reached its seeds, and the real cluster is doing all the work. So each node reports its `JoinStage` with
 its table, and joins in one of three ways:
 
-- It reads the table of a member that has joined.
-- It founds the cluster: it has no seeds or is one of them, and has tried all its other contacts.
-- It reads the table of a contact that has met a contact too. Nodes that list only each other would
+- It reads the table of a member that has joined, or that is on another host.
+- It founds the cluster: it has no seeds or is one of them, and has tried its other seeds and saved members.
+- It reads the table of a seed that has met a seed too. Nodes of one host that list only each other would
   otherwise wait for each other for ever.
 
-A node's contacts are its seeds, and the members on other hosts in its snapshot. Joining is never undone.
+Joining is never undone.
 """
 
 from __future__ import annotations
@@ -25,11 +25,8 @@ class JoinProgress:
 
     def __init__(self, membership: Membership, join_schedule: JoinSchedule) -> None:
         self.stage: JoinStage | None = JoinStage.ISOLATED
-        self.contact: Address | None = None  # the latest whose table was read before the join
         self._membership = membership
         self._join_schedule = join_schedule
-        own_host = membership.table.local_record.address.host
-        self._saved = {each for each in membership.restored if each.host != own_host}
         self.update()
 
     @property
@@ -39,12 +36,12 @@ class JoinProgress:
 
     def observe_table(self, peer: Address, stage: JoinStage | None) -> None:
         """Note the stage that a member has reported with its table."""
-        is_contact = peer in self._saved or peer in self._membership.tombstones.seeds
-        if stage is None or (is_contact and stage is JoinStage.MET):
+        is_remote = peer.host != self._membership.table.local_record.address.host
+        is_seed = self._join_schedule.is_seed(peer)
+        if stage is None or is_remote or (is_seed and stage is JoinStage.MET):
             self.stage = None
-        elif is_contact and self.stage is not None:
+        elif is_seed and self.stage is not None:
             self.stage = JoinStage.MET
-            self.contact = peer
 
     def update(self) -> None:
         """Found the cluster, if this node may."""

@@ -286,8 +286,8 @@ class SyncStage(Enum):
 class JoinStage(Enum):
     """How far a node is that has not joined its cluster yet (`dissemination/join_progress.py`)."""
 
-    ISOLATED = b"isolated"  # it has met none of its contacts
-    MET = b"met"  # it has met only contacts that were isolated
+    ISOLATED = b"isolated"  # it has met none of its seeds
+    MET = b"met"  # it has met only seeds on its own host that were isolated
 
 
 def encode_uptime(uptime: Uptime, *stages: SyncStage | JoinStage | None) -> bytes:
