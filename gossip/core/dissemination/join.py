@@ -170,7 +170,10 @@ class JoinSchedule:
             self._answered = True
             self._busy_seeds.pop(finished.peer, None)
         if isinstance(finished, ev.PullFinished | ev.PullFailed) and self._names:
-            self._tried.add(finished.peer)  # a saved seed gets probes and retries instead of joins
+            # A saved seed gets probes and retries instead of joins, perhaps before its name is looked up.
+            is_unresolved = not self._addresses and not self.failures
+            if is_unresolved or finished.peer in self._membership.tombstones.seeds:
+                self._tried.add(finished.peer)
         if isinstance(finished, ev.PullFailed):
             self._update_failures(finished)
         match finished:
