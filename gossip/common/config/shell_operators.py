@@ -32,7 +32,21 @@ _EXPANSION_IN_QUOTES: Final = re.compile(
 _HOME_IN_PROGRAM: Final = re.compile(r'^"?\$(?:HOME|\{HOME\})(?=/)')  # `expand_path` expands it
 _SHELL: Final = re.compile(r"(?:a|ba|da|k|z)?sh|su|runuser|flock|ssh|check_by_ssh")
 _ALTERNATIVES: Final = re.compile(r"[^|&;<>`]+(?:\|[^|&;<>`]+)+")
-_FILTERS: Final = ("grep", "egrep", "wc", "head", "tail", "awk", "sed", "cut", "sort", "xargs", "jq")
+_FILTERS: Final = (
+    "grep",
+    "egrep",
+    "wc",
+    "head",
+    "tail",
+    "awk",
+    "sed",
+    "cut",
+    "tr",
+    "sort",
+    "uniq",
+    "xargs",
+    "jq",
+)
 _PATTERN_TOOLS: Final = ("grep", "egrep", "pgrep", "pkill")
 # Other programs, such as find and rsync, may expand `~` and `*` themselves, or take them as a pattern.
 _FILE_TOOLS: Final = ("test", "[", "ls", "cat", "grep", "stat", "df", "du", "rm", "cp", "mv", "touch")
@@ -97,7 +111,7 @@ def _is_argument(word: str, before: Sequence[str], after: Sequence[str]) -> bool
         return True  # for find
     if word in ("|", ";", "&"):  # as in `cut -d ; -f 1`: no command begins with a dash
         return bool(after) and after[0].startswith("-")
-    if word.rpartition("|")[2] in _FILTERS:  # as in `pgrep nginx|wc -l`
+    if basename(word.rpartition("|")[2]) in _FILTERS:  # as in `pgrep nginx|wc -l`
         return False
     return operands[-1] in _PATTERN_TOOLS and bool(_ALTERNATIVES.fullmatch(word))
 

@@ -64,6 +64,10 @@ class BootMarker:
             if self._has_set_started:
                 self._save(started)
 
+    def is_set(self) -> bool:
+        """Return whether `set` was called since the host booted, by this process or an earlier one."""
+        return self._has_text(self._boot)
+
     def has_started(self) -> bool:
         """Return whether `set`, or `set_started` with the same tags, was called since the host booted."""
         return self._has_text(self._boot, self._started)

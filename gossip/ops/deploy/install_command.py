@@ -423,7 +423,7 @@ class RemoteInstaller:
         """Return whether another host may have to take the first turn. A stalled login holds up nobody."""
         if time.monotonic() < self._first_connected_at + _LOGIN_WAIT_S:
             return bool(self._may_be_unfinished)
-        return any(each in self._facts for each in self._may_be_unfinished.copy())
+        return not self._may_be_unfinished.isdisjoint([*self._facts, *self._fleet.prompted_hosts])
 
     def _choose_seeds(self, destination: str) -> list[str]:
         """Return up to three addresses of other hosts for `destination` to join, running nodes first.

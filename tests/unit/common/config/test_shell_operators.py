@@ -77,6 +77,7 @@ def test_the_suggested_form_does_what_was_meant(command, operator, output):
         'curl "http://127.0.0.1:$PORT/health"',
         'bash notify.sh "$GOSSIPD_MEMBER_NAME"',
         "pgrep -c nginx|grep -qx 4",
+        "pgrep nginx|/usr/bin/wc -l",
         'ping -c1 "$IP"',
     ],
 )

@@ -83,9 +83,9 @@ def test_a_host_is_starting_until_each_check_has_passed(start: Callable[..., Hos
     assert host.results == {"db": None}
     (tmp_path / "up").touch()
     host.wait_starting(slow="")
-    assert not BootMarker(str(tmp_path), A).has_started()
+    assert not BootMarker(str(tmp_path), A).is_set()
     host.checker.configure({"web": checks["web"]}, PATIENT)
-    assert host.reports[-1] == {} and BootMarker(str(tmp_path), A).has_started()
+    assert host.reports[-1] == {} and BootMarker(str(tmp_path), A).is_set()
 
 
 def test_a_start_that_lasts_is_a_failure_and_still_starting(start: Callable[..., Host]) -> None:
@@ -190,7 +190,7 @@ def test_renaming_a_starting_check_does_not_put_the_host_in_service(
     host = start({"web": SLOW})
     host.checker.configure({"shop": SLOW}, PATIENT)
     assert host.reports == [{"web": ""}, {"shop": ""}]
-    assert not BootMarker(str(tmp_path), A).has_started()
+    assert not BootMarker(str(tmp_path), A).is_set()
 
 
 def test_a_result_expires_while_the_check_cannot_run(
@@ -216,10 +216,10 @@ def test_a_huge_boot_marker_counts_as_a_reboot_and_is_kept(tmp_path: Path) -> No
     with (tmp_path / f"{A.file_name}.boot").open("wb") as file:
         file.truncate(2 * 10**9)
     marker = BootMarker(str(tmp_path), A)
-    assert not marker.has_started()
+    assert not marker.is_set()
     marker.set()
     (kept,) = tmp_path.glob("*.damaged-1")
-    assert marker.has_started() and kept.stat().st_size == 2 * 10**9
+    assert marker.is_set() and kept.stat().st_size == 2 * 10**9
     kept.unlink()
 
 
@@ -227,7 +227,7 @@ def test_without_a_usable_directory_every_start_is_a_reboot(tmp_path: Path) -> N
     for directory in ("", str(tmp_path / "missing")):
         marker = BootMarker(directory, A)
         marker.set()
-        assert not marker.has_started()
+        assert not marker.is_set()
 
 
 @pytest.mark.parametrize("room", range(22, 200, 7))
@@ -289,10 +289,17 @@ def test_failing_open_never_returns_a_starting_host(others: int) -> None:
         assert found is not None and sum(map(len, found[0].values())) == count
 
 
-@pytest.mark.parametrize(("name", "starting"), [("primary", {}), ("renamed", {"renamed": "", "reads": ""})])
+@pytest.mark.parametrize(
+    ("name", "starting"), [("primary", {"primary": ""}), ("renamed", {"renamed": "", "reads": ""})]
+)
 def test_a_restarted_replica_stays_in_its_other_services(start, name, starting):
     hasty = HealthSettings(every_s=0.02, timeout_s=600.0, startup_s=0.0)
     replica = start({"primary": "exec:false", "reads": "exec:true"}, hasty)
     wait_until(lambda: replica.results.get("primary") and "reads" in replica.results)
     replica.checker.close()
     assert start({name: SLOW, "reads": SLOW}, PATIENT, "primary").reports == [starting]
+
+
+def test_the_removal_of_a_failing_check_does_not_hold_back_the_others(start):
+    start({"shop": "exec:true", "disk": "exec:true"}).wait_starting()
+    assert start({"shop": SLOW}, PATIENT, "disk").reports == [{}]
