@@ -27,13 +27,10 @@ def test_a_drain_survives_a_reload_of_the_name_and_a_crash(spawn: Spawn, tmp_pat
 
 
 @pytest.mark.parametrize("is_range", [False, True])
-def test_a_program_stays_drained_only_on_a_fixed_port(
-    is_range: bool, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_named_program_stays_drained_on_any_port(is_range: bool) -> None:
     (port,) = free_ports(1)
     listen = f"{HOST}:{port}-{port + 1}" if is_range else f"{HOST}:{port}"
     with Cluster(name="w1", listen=listen) as worker:
         worker.session.run_command("drain")
-    assert ("no fixed port" in caplog.text) is is_range
     with Cluster(name="w1", listen=listen) as worker:
-        assert (worker.oldest() == worker.me) is is_range
+        assert worker.me.ill and not worker.oldest()
