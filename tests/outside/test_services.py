@@ -191,4 +191,4 @@ def test_a_drained_host_gets_no_request_when_a_check_fails_on_the_other(site, tm
         site.services["one", service].status = 503
     (tmp_path / "two.worker-down").touch()
     wait_until(lambda: row_of(site.balancer, "two")["failing"], "the check to report")
-    site.expect(http="two", redis="two")
+    wait_until(lambda: all(each.keys() == {"lost"} for each in site.count(8).values()), "empty services")

@@ -106,12 +106,12 @@ def test_its_commands_print_what_it_shows(tmp_path: Path) -> None:
 
         follow_next_steps(web_1, web_2)
 
-        # The page only states that discovery fails open.
+        # Without a working server, discovery returns no host.
         dig = "dig +short @127.0.0.1 -p 5301 shop.service.gossip"
         web_1.follow(Step("kill %python", []))
         web_1.follow(Step(dig, [second.ip]))
         web_2.follow(Step("kill %python", []))
-        web_1.follow(Step(dig, [first.ip, second.ip]))
+        web_1.follow(Step(f"{dig} | wc -l", ["0"]))
 
         follow(clean_up)
         servers = "ss -Hltn sport != :22"
