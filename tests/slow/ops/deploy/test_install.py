@@ -128,16 +128,20 @@ def run(root: Path, command: str, capfd: pytest.CaptureFixture[str]) -> list[str
     return said.out.splitlines()
 
 
-@pytest.fixture(scope="module")
-def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """A directory with what an installation needs from a host: a user database and a Python."""
-    root = tmp_path_factory.mktemp("machine")
+def make_machine(root: Path) -> Path:
+    """Fill a directory with what an installation needs from a host: a user database and a Python."""
     python = root / "usr" / "bin" / f"python3.{sys.version_info.minor}"
     python.parent.mkdir(parents=True)
     python.symlink_to(sys.executable)
     (root / "etc").mkdir()
     (root / "etc" / "passwd").write_text("root:x:0:0:root:/root:/bin/sh\n")
     (root / "etc" / "group").write_text("root:x:0:\n")
+    return root
+
+
+@pytest.fixture(scope="module")
+def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    root = make_machine(tmp_path_factory.mktemp("machine"))
     yield root
     shutil.rmtree(root)
 
@@ -398,7 +402,7 @@ exec sh -c "$2"
 
 
 def test_hosts_get_the_program_and_seeds_although_one_is_down(
-    tmp_path: Path, machine: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """The hosts are local processes that do a dry run on a directory."""
     for name, text in {"ssh": LOGIN, "sudo": '#!/bin/sh\nshift\nexec "$@"\n'}.items():
@@ -407,7 +411,7 @@ def test_hosts_get_the_program_and_seeds_although_one_is_down(
     (tmp_path / "python3").symlink_to(os.path.realpath(sys.executable))
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     asked: dict[str, tuple[str, set[str]]] = {}
-    options = ["--set", "tls.mode=off", "--root", str(machine)]
+    options = ["--set", "tls.mode=off", "--root", str(make_machine(tmp_path / "machine"))]
 
     def args(there: HostSpec, facts: HostFacts, seeds: Sequence[str]) -> list[str]:
         asked[there.destination] = (facts.ip, set(seeds))
