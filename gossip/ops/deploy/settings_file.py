@@ -115,8 +115,7 @@ def prepare_settings(
             f"{conflict}; remove the setting with `--name=` or `--tag KEY=`, or issue a new pass"
         )
     if not (after.get("node.listen") or settings.tls.secret):
-        # deb/postinst recognises this refusal by the start of its message.
-        example = f"--listen {detect_own_ip()}:5001"
+        example = f"--listen {detect_own_ip()}:5001"  # deb/postinst recognises this refusal by its start
         raise ConfigError(f"expected {example}, or another address at which peers can reach this host")
     changed = [key for key, value in after.items() if value != before.get(key)]
     seeds = Seeds.UNNAMED
