@@ -28,7 +28,12 @@ class FakeSession:
         self.received: str | None = None
         self.report: dict[str, Any] = {}
         self.facts = SimpleNamespace(
-            ip=OWN_IP, suffix="", programs={"there": "same"}, is_running=False, is_unsecured=False
+            ip=OWN_IP,
+            suffix="",
+            programs={"there": "same"},
+            is_running=False,
+            is_unsecured=False,
+            is_unfinished=False,
         )
 
     def request(self, new_secret: str, over: str) -> dict[str, Any]:
