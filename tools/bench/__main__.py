@@ -26,8 +26,8 @@ from tools.bench import (
     large_table,
     library,
     listener,
-    past,
     relp,
+    scale,
     tls,
 )
 from tools.bench.rows import BenchRow, format_manual_table, format_misses, format_table
@@ -65,7 +65,7 @@ def _measure_all() -> list[BenchRow]:
             "service discovery": discovery.measure,
             "a large member table": large_table.measure,
             "listing many members": fleet.measure_stalls,
-            "a node with a past": lambda: past.measure(directory),
+            "ten times the usual size": scale.measure,
             "serving clients": lambda: listener.measure(minimal, directory),
             "TLS": lambda: tls.measure(directory),
             "stalled clients": listener.measure_stalled_clients,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from hashlib import sha256
 from http.client import HTTPConnection
@@ -67,8 +67,11 @@ class DiscoveryServer(NamedTuple):
 class ServiceFleet(SyntheticFleet):
     """Synthetic members. The first `size` are the instances of the service s0, the next of s1, and so on."""
 
-    def __init__(self, members: list[Entry], size: int) -> None:
+    def __init__(
+        self, members: list[Entry], size: int, further_tags: Mapping[str, str] | None = None
+    ) -> None:
         self.members = members
+        self._further_tags = further_tags or {}
         self._service_of = {each: f"s{number // size}" for number, each in enumerate(members)}
         self.services = [*dict.fromkeys(self._service_of.values())]
         super().__init__(members, [*map(self._sign, members)])
@@ -87,7 +90,7 @@ class ServiceFleet(SyntheticFleet):
             incarnation_ms=int(1000 * time()),
             state=0,
             name=f"host-{member.address.label}",
-            tags={"app": self._service_of[member], "http": str(SERVICE_PORT)},
+            tags={"app": self._service_of[member], "http": str(SERVICE_PORT), **self._further_tags},
             cluster="",
             secret=sha256(member.line).digest(),
             signatures=Ed25519(),

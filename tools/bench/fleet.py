@@ -24,6 +24,7 @@ from gevent.server import StreamServer
 from gossip.client.subprocesses import GOSSIPD_SCRIPT, gossipd_command
 from gossip.common.util.system import raise_open_files_limit
 from gossip.core.membership.table import MemberTable
+from gossip.core.user_messages import QUERY_PREFIX
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.messages import ASK, MAX_REQUEST_BYTES, SAME, parse_pull
 from gossip.core.wire.record import RECORD_PREFIX, Record, parse_record
@@ -222,6 +223,8 @@ class SyntheticFleet:
             self._serve_stream(sock, record)
         elif request.startswith(ASK):
             sock.sendall(record.line + b"\n")
+        elif request.startswith(QUERY_PREFIX):
+            sock.sendall(b"#answer 2\nok")
         elif digest := parse_pull(request.rstrip()):
             pairs = enumerate(zip(self._table.digests, digest.members, strict=True))
             differing = {bucket for bucket, (ours, theirs) in pairs if ours != theirs}

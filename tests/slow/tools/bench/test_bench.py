@@ -9,13 +9,16 @@ from pathlib import Path
 
 import pytest
 
+from gossip.common.usage.command_names import PROMPT_COMMANDS
 from gossip.lab.load.target import HOST
+from gossip.server.commands.registry import REGISTRY, command_in_line
 from tests.support.log.collectors import HAS_RELP
 from tests.support.processes import ROOT
 from tools import doc_tables
-from tools.bench import calibration, discovery, events, fleet, idle, library, listener, past, relp, tls
+from tools.bench import calibration, discovery, events, fleet, idle, library, listener, relp, scale, tls
 from tools.bench.__main__ import main
 from tools.bench.rows import BenchRow, for_manual, format_misses, format_table
+from tools.bench.scale_node import Size
 from tools.bench.servers import (
     BenchError,
     compile_program,
@@ -234,14 +237,17 @@ def test_event_loop_stalls_are_measured(monkeypatch: pytest.MonkeyPatch) -> None
     assert len(rows) == 7 and all(row.ratio > 0 for row in rows)
 
 
-def test_a_node_with_a_past_is_measured_beside_the_released_version(tmp_path, monkeypatch) -> None:
-    monkeypatch.setattr(past, "_SETTLE_S", 0)
-    monkeypatch.setattr(past, "_USES_PER_ROUND", 1)
-    rows = past.measure(tmp_path, per_day=100, rounds=1)
-    assert [row.target for row in rows if row.target] == [1, 6, 1, 1.15, 1.05]
-    assert all(
-        row.ratio > 0 for row in rows if "alert state" not in row.label
-    )  # a difference may be negative
+def test_each_request_is_measured_at_ten_times_the_size(monkeypatch) -> None:
+    monkeypatch.setattr(scale, "_ROUNDS", 1)
+    rows = scale.measure(["checks"], Size(members=10, checks=1, services=2, history=2))
+    assert all(row.ratio > 0 and row.label.endswith("checks = 10") for row in rows)
+    assert {row.label.split()[0] for row in rows} == {"CPU", "pause"}
+
+
+def test_no_command_is_left_out_at_ten_times_the_size() -> None:
+    measured = {command_in_line(line).handler for line in scale.LINES}
+    others = {spec.name for spec in REGISTRY.values() if spec.handler not in measured}
+    assert others <= {"retire", "stop", "leave", *PROMPT_COMMANDS, *"0123456789"}  # `retire` runs last
 
 
 def test_tls_cost_is_measured_at_both_ends(tmp_path: Path) -> None:
