@@ -89,6 +89,9 @@ class AlertBudget:
     def __init__(self) -> None:
         # (member, or None for the cluster; is_check) -> (sender, alert id) -> alert
         self._sent: dict[tuple[Address | None, bool], dict[tuple[Address, int], _CountedAlert]] = {}
+        # (is_check, how many of the cluster's alerts came first) -> when the cluster's limit allows the next.
+        # After a mass failure, thousands of incidents ask, and one alert has thousands of subjects to count.
+        self._cluster_allows_at: dict[tuple[bool, int], float] = {}
 
     def snapshot(self, now: Instant) -> list[BudgetCharge]:
         """Return all charges with their times in Unix seconds, for `restore` after a restart."""
@@ -107,6 +110,7 @@ class AlertBudget:
 
     def charge(self, charge: BudgetCharge) -> None:
         """Count an alert against its check, its member and the cluster. Repeating a charge has no effect."""
+        self._cluster_allows_at.clear()
         for owner, subject in ((charge.member, charge.check), (None, str(charge.member))):
             alerts = self._sent.get((owner, charge.is_check), {})
             alert = alerts.setdefault((charge.sender, charge.alert_id), _CountedAlert(charge.at, set()))
@@ -127,11 +131,15 @@ class AlertBudget:
         )
         waits_since = max(incident.alert_at, member_allows_at)
         earlier = [alert for alert in of_cluster if alert.at <= waits_since]
-        counted = _count_shares(earlier, _MEMBER_SHARES[is_check])
-        return max(member_allows_at, _next_allowed_at(counted, *_CLUSTER_LIMITS[is_check]))
+        key = (is_check, len(earlier))
+        if key not in self._cluster_allows_at:
+            counted = _count_shares(earlier, _MEMBER_SHARES[is_check])
+            self._cluster_allows_at[key] = _next_allowed_at(counted, *_CLUSTER_LIMITS[is_check])
+        return max(member_allows_at, self._cluster_allows_at[key])
 
     def expire(self, now: float) -> None:
         """Forget the alerts that are more than a day old."""
+        self._cluster_allows_at.clear()
         for owner, alerts in list(self._sent.items()):
             for key in [key for key, alert in alerts.items() if alert.at <= now - _DAY_S]:
                 del alerts[key]

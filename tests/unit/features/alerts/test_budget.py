@@ -6,6 +6,7 @@ import pytest
 from msgspec import convert, to_builtins
 
 from gossip.core.wire.address import Address
+from gossip.features.alerts import budget as budget_module
 from gossip.features.alerts.budget import AlertBudget, BudgetCharge
 from gossip.features.alerts.incidents import Incident
 from gossip.features.alerts.notifier import _SavedState
@@ -62,3 +63,23 @@ def test_charges_are_saved_in_the_form_that_older_versions_read():
     assert convert(saved, _SavedState).pop_charges("0a1b2c") == [charge]
     del saved["checks"]
     assert convert(saved, _SavedState).pop_charges("0a1b2c") == [charge._replace(check="")]
+
+
+def test_the_subjects_of_a_mass_failure_are_counted_once_for_all_incidents(monkeypatch):
+    hosts = [Address(f"10.0.1.{number}", 5001) for number in range(1, 201)]
+    budget = AlertBudget()
+    for host in hosts:
+        budget.charge(BudgetCharge(host, False, OWN, 1, 0.0))
+    counted = []
+    count_shares = budget_module._count_shares
+
+    def count(alerts, share):
+        counted.extend(len(alert.subjects) for alert in alerts)
+        return count_shares(alerts, share)
+
+    monkeypatch.setattr(budget_module, "_count_shares", count)
+    assert {allowed_at(budget, host, "", 10.0) for host in hosts} == {-inf}
+    assert sum(counted) == 2 * len(hosts)
+    for alert_id in range(2, 22):
+        budget.charge(BudgetCharge(hosts[alert_id], False, OWN, alert_id, 1.0))
+    assert allowed_at(budget, OTHER, "", 10.0) > 10.0
