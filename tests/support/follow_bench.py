@@ -20,7 +20,8 @@ Look = dict[str, Any]
 def look(*live: str, dead: Sequence[str] = (), incomplete: str | None = None) -> Look:
     status = {**dict.fromkeys([OWN, *live], "ok"), **dict.fromkeys(dead, "dead")}
     rows = [{"address": a, "status": s, "name": None, "tags": {}, "state": 0} for a, s in status.items()]
-    return {"is": "picture", "id": 1, "incomplete": incomplete, "picture": {"address": OWN, "rows": rows}}
+    picture = {"address": OWN, "members": 1 + len(live), "rows": rows}
+    return {"is": "picture", "id": 1, "incomplete": incomplete, "waiting": incomplete, "picture": picture}
 
 
 class ScriptedConnection:
@@ -31,7 +32,7 @@ class ScriptedConnection:
     def __init__(self, looks: Sequence[Look], written: Callable[[], str], news: int = 0) -> None:
         self.disconnected_error = EndOfScript()
         self.skipped = 0
-        self.hello = {}
+        self.reports: list[dict[str, Any]] = []
         self.seen: list[str] = []  # what was in the file at each look
         self._looks: Iterator[Look] = iter(looks)
         self._written = written
@@ -43,6 +44,9 @@ class ScriptedConnection:
         if found is None:
             raise self.disconnected_error
         return found
+
+    def send(self, **report: Any) -> None:
+        self.reports.append(report)
 
     def read(self, timeout_s: float) -> Look:
         if self._news <= 0:
@@ -80,10 +84,11 @@ class Bench:
         node: Any = ScriptedConnection(looks, self.text)
         with pytest.raises(EndOfScript):
             self.follower.follow(node)
+        self.reports = node.reports
         return node.seen[1:]
 
     def text(self) -> str:
-        return self.path.read_text(errors="replace") if self.path.exists() else "-"
+        return self.path.read_text(errors="replace") if self.path.is_file() else "-"
 
     def count(self) -> int:
         return len(self.runs.read_text().split()) if self.runs.exists() else 0

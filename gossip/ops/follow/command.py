@@ -6,7 +6,7 @@ connection, the rendering, the write, the validation and the command.
 It is a separate process that needs Jinja2 but none of the node's dependencies.
 
 Exit status: 0 after Ctrl-C, SIGTERM or a successful `--once`; 1 if `--once` could not write or validate the
-file, or run the command; 2 for a usage or template error; 3 if `--once` found no node.
+file, or run the command; 2 for a usage error, or a template error with `--once`; 3 if `--once` found no node.
 """
 
 from __future__ import annotations
@@ -95,12 +95,17 @@ def main(argv: Sequence[str]) -> int:
     from gossip.ops.follow import templates  # imported late so that --help works without Jinja2
 
     with suppress(OSError):  # the first update tries again, and reports the error
-        _roll_back(args.path)  # now, because the template may be broken or the node down
+        _roll_back(_resolve(args.path))  # now, because the template may be broken or the node down
     if args.validator:
         _unwind_on_signals()
     try:
         variables = dict(each.split("=", 1) for each in args.var)
-        follower = Follower(args, templates.Template(args.template, variables, args.service))
+        template = templates.Template(args.template, variables, args.service)
+        # A wrong name is a usage error. But a service that starts while the template is broken must wait for
+        # the repair, like one that was already running.
+        if args.once or not template.exists:
+            template.check()
+        follower = Follower(args, template)
         if not args.once:
             signal.signal(signal.SIGTERM, follower.stop)
             if signal.getsignal(signal.SIGINT) is not signal.SIG_IGN:  # a script's `&` ignores SIGINT
@@ -124,6 +129,11 @@ def _unwind_on_signals() -> None:
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is signal.SIG_DFL:
             signal.signal(number, lambda received, _: sys.exit(128 + received))
+
+
+def _resolve(path: Path | None) -> Path | None:
+    """Return the file to which `path` leads at this moment."""
+    return None if path is None else Path(os.path.realpath(path))
 
 
 def _roll_back(path: Path | None) -> None:
@@ -176,7 +186,7 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
         parser.error(f"argument --wait-s: expected 0 to 3600 seconds, got {args.wait_s:g}")
     args.command = _parse_command(parser, "--exec", args.exec)
     args.validator = _parse_command(parser, "--validate", args.validate)
-    args.path = None if args.output == "-" else Path(expand_path(args.output)).resolve()
+    args.path = None if args.output == "-" else Path(expand_path(args.output)).absolute()
     if args.path is None:
         if args.validator:
             parser.error("argument --validate: needs a file to test; give --output a path instead of -")
@@ -204,17 +214,35 @@ class Follower:
     def __init__(self, args: argparse.Namespace, template: Template) -> None:
         self._args = args
         self._template = template
-        self._marker = PendingMarker(args.path)
+        self._path = _resolve(args.path)
+        self._marker = PendingMarker(self._path)
         self._command = FollowCommand(args.command, self._marker, is_once=args.once)
         self._is_busy = self._is_stopping = False
-        self._validator = (
-            Validator(args.validator, args.path, lambda: self._is_stopping) if args.validator else None
-        )
-        self._reporter = Reporter(None if args.once else args.output)
+        self._validator = self._create_validator()
+        self._reporter = Reporter(None if args.once else args.path)
         self._has_rendered = False
         self._without_list_since = inf
         self._known: set[str] | None = None  # the other live addresses in the last accepted view
         self._problem = "" if args.once else "it has just begun"  # non-empty, to report the first result
+
+    def _create_validator(self) -> Validator | None:
+        if self._path is None or not self._args.validator:
+            return None
+        return Validator(self._args.validator, self._path, lambda: self._is_stopping)
+
+    def _follow_links(self) -> bool:
+        """Turn to the file to which `--output` leads now, and return whether that is another one.
+
+        A deploy may point a link such as app/current at a new release at any time. The path is resolved once
+        for each write, so that a version is rolled back where it was written, and no link is replaced.
+        """
+        path = _resolve(self._args.path)
+        if path is None or path == self._path:
+            return False
+        self._path = path
+        self._marker.move_to(path)
+        self._validator = self._create_validator()
+        return True
 
     def stop(self, *_: object) -> None:
         """Signal handler: raise KeyboardInterrupt, but let an update in progress finish unless signalled
@@ -292,7 +320,7 @@ class Follower:
                 raise KeyboardInterrupt
             if self._args.once:
                 return
-            self._reporter.report(node, self._marker.problem)
+            self._reporter.report(self._marker.problem)
             self._wait_for_update(node, wait_s)
 
     def _fetch_when_quiet(self, node: ControlClient) -> dict[str, Any]:
@@ -343,7 +371,11 @@ class Follower:
         """
         self._is_busy = True
         try:
-            if self._write_and_mark(view):
+            self._follow_links()
+            is_written = self._write_and_mark(view)
+            while self._follow_links():  # during the validation, so the command would apply a stale file
+                is_written |= self._write_and_mark(view)
+            if is_written:
                 self._run_command("written")
             elif self._command.is_left_over:
                 self._run_command("unchanged, but may not have been applied")
@@ -356,7 +388,7 @@ class Follower:
     def _run_command(self, file_status: str) -> None:
         """Run the command, if there is one, and print the result. Raises ExecError only with `--once`."""
         try:
-            self._command.run()
+            self._command.run(self._report_if_due)
         except ExecError as problem:
             if self._args.once:
                 raise
@@ -365,6 +397,10 @@ class Follower:
             result = f"; {self._args.exec}: done" if self._args.command else ""
         if not self._args.once:
             _print_status(f"{self._args.output}: {file_status}{result}")
+
+    def _report_if_due(self) -> None:
+        if not self._reporter.due_in_s:
+            self._reporter.report(self._marker.problem)
 
     def _retry_command_if_due(self) -> None:
         """Run a failed command again once its back-off is over. This needs neither node nor template."""
@@ -383,8 +419,7 @@ class Follower:
 
         A retry of the command or a report that becomes due ends the wait early, and is carried out.
         """
-        if not self._reporter.due_in_s:
-            self._reporter.report(node, self._marker.problem)
+        self._report_if_due()
         timeout_s = min(timeout_s, max(self._reporter.due_in_s, _SHORTEST_READ_S))
         if (retry_in_s := self._command.retry_in_s) is not None:
             timeout_s = min(timeout_s, max(retry_in_s, _SHORTEST_READ_S))
@@ -421,8 +456,10 @@ class Follower:
 
         Return whether it did; raises FollowError.
         """
-        path = self._args.path
+        path = self._path
         try:
+            if path is not None and path.exists() and not path.is_file():
+                raise FollowError("is not a regular file", location=str(path))
             _roll_back(path)
             # Bytes that are not valid UTF-8 are preserved.
             previous = None if path is None or not path.exists() else read_verbatim(path, OUTPUT_MAX)

@@ -2,13 +2,17 @@
 
 A failed command is retried with exponential back-off. So that a restart of `follow` does not lose the retry,
 the `PendingMarker` records it from before each write until the command has succeeded.
+
+A command may restart an application, which takes minutes. If a time limit ended it half-way, so would it end
+every retry, and the application would never be up. The limit is therefore only for a command that hangs, and
+doubles whenever it strikes. Long before that, the marker says that the command is still running.
 """
 
 from __future__ import annotations
 
 import shlex
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from time import monotonic, sleep
 
@@ -20,7 +24,9 @@ from gossip.core.text import printable
 from gossip.ops.follow import FollowError
 from gossip.ops.follow.marker import PendingMarker, Stage
 
-_COMMAND_TIMEOUT_S = 60.0
+_COMMAND_TIMEOUT_S = 900.0
+_SLOW_S = 60.0
+_WAKE_S = 5.0
 RETRY_BACKOFF_S = 1.0, 30.0  # the first and the longest pause
 
 
@@ -35,6 +41,10 @@ class ExecError(FollowError):
         super().__init__(f"{printable(shlex.join(command), 200)} {outcome}", summary=outcome)
 
 
+class ExecTimeoutError(ExecError):
+    """A command was killed at its time limit."""
+
+
 class FollowCommand:
     """Runs `words`, and tracks in `marker` whether a run is still owed. No words: no command.
 
@@ -45,6 +55,7 @@ class FollowCommand:
     def __init__(self, words: Sequence[str], marker: PendingMarker, *, is_once: bool) -> None:
         self._words = words
         self._marker = marker
+        self._timeout_s = _COMMAND_TIMEOUT_S
         self._pause_s = 0.0
         self._retry_at: float | None = None
         if not (words or is_once):
@@ -72,13 +83,24 @@ class FollowCommand:
         """Leave a failed command owed, but not scheduled, because the output must not be applied now."""
         self._retry_at = None
 
-    def run(self) -> None:
-        """Run the command now. If it fails, schedule the retry and raise ExecError."""
+    def run(self, while_waiting: Callable[[], None]) -> None:
+        """Run the command now. If it fails, schedule the retry and raise ExecError.
+
+        `while_waiting` is called every few seconds until the command ends.
+        """
+
+        def on_wait(waited_s: float) -> None:
+            if waited_s >= _SLOW_S:
+                self._marker.set_problem(Stage.EXEC, f"--exec is still running after {_SLOW_S:g} s")
+            while_waiting()
+
         if not self._words:
             return
         try:
-            run_command(self._words)
+            run_command(self._words, self._timeout_s, on_wait)
         except ExecError as problem:
+            if isinstance(problem, ExecTimeoutError):
+                self._timeout_s *= 2
             self._marker.set_problem(Stage.EXEC, f"--exec {problem.summary}")
             self._pause_s = next_backoff_s(self._pause_s, *RETRY_BACKOFF_S)
             self._retry_at = monotonic() + self._pause_s
@@ -90,8 +112,15 @@ class FollowCommand:
 
 
 @limit_disk_waits()  # `StuckRun` examines the program's file
-def run_command(command: Sequence[str], timeout_s: float = _COMMAND_TIMEOUT_S) -> None:
-    """Run a command without a shell. Raises ExecError if it fails, or if it times out and is killed."""
+def run_command(
+    command: Sequence[str],
+    timeout_s: float = _COMMAND_TIMEOUT_S,
+    on_wait: Callable[[float], None] = lambda waited_s: None,
+) -> None:
+    """Run a command without a shell. Raises ExecError if it fails, or if it times out and is killed.
+
+    Every `_WAKE_S`, `on_wait` receives the seconds for which the command has run.
+    """
     last_run = find_last_run(*command)
     if last_run.blocks_next_run:
         raise ExecError(command, f"was not started: {STUCK_REASON}")
@@ -100,16 +129,25 @@ def run_command(command: Sequence[str], timeout_s: float = _COMMAND_TIMEOUT_S) -
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=2, start_new_session=True)
     except OSError as error:
         raise ExecError(command, f"could not be started ({error.strerror})") from None
+    waited_s = 0.0
     try:
-        status = process.wait(timeout_s)
+        while not _has_ended_within(process, min(_WAKE_S, timeout_s - waited_s)):
+            waited_s += _WAKE_S
+            if waited_s >= timeout_s:
+                raise ExecTimeoutError(command, f"was killed after {timeout_s:g} s")
+            on_wait(waited_s)
         last_run.clear()
-    except subprocess.TimeoutExpired:
-        raise ExecError(command, f"was killed after {timeout_s:g} s") from None
     finally:
         if process.poll() is None:
             _end_process(process, command[0], last_run)
-    if status:
-        raise ExecError(command, f"exited with status {status}", has_exited=True)
+    if process.returncode:
+        raise ExecError(command, f"exited with status {process.returncode}", has_exited=True)
+
+
+def _has_ended_within(process: subprocess.Popen[bytes], wait_s: float) -> bool:
+    with suppress(subprocess.TimeoutExpired):
+        process.wait(wait_s)
+    return process.returncode is not None
 
 
 def _end_process(process: subprocess.Popen[bytes], program: str, last_run: StuckRun) -> None:
@@ -122,5 +160,4 @@ def _end_process(process: subprocess.Popen[bytes], program: str, last_run: Stuck
         terminate_group(process.pid, has_ended, sleep, LONG_GRACE_S)
     finally:
         last_run.kill(program, process.pid, has_ended)
-    with suppress(subprocess.TimeoutExpired):
-        process.wait(KILL_WAIT_S)
+    _has_ended_within(process, KILL_WAIT_S)

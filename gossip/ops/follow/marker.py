@@ -38,15 +38,30 @@ class PendingMarker:
     """
 
     def __init__(self, output: Path | None) -> None:
-        self._path = output.with_name(f".{output.name}.pending") if output else None
+        self._path: Path | None = None
         self._problems: dict[Stage, str] = {}
         self.is_command_owed = False
         self.is_unapplied = False
-        if self._path is not None and (text := _read_marker(self._path)) is not None:
+        if output is not None:
+            self._adopt(output)
+
+    def _adopt(self, output: Path) -> None:
+        """Use the marker of `output` from now on, and take over what an earlier `follow` has left in it."""
+        self._path = output.with_name(f".{output.name}.pending")
+        if (text := _read_marker(self._path)) is not None:
             lines = text.splitlines() or [""]
-            self.is_command_owed = lines[-1] != _NOT_OWED
-            self.is_unapplied = _UNAPPLIED in lines
+            self.is_command_owed |= lines[-1] != _NOT_OWED
+            self.is_unapplied |= _UNAPPLIED in lines
             self._problems[Stage.WRITE] = lines[0].removeprefix("# ")  # a restart alone is no recovery
+
+    def move_to(self, output: Path) -> None:
+        """Take the marker along to another file, because a link in the output's path has changed."""
+        former = self._path
+        self._adopt(output)
+        self._save()
+        if former is not None:
+            with suppress(OSError):
+                former.unlink()
 
     @property
     def is_writable(self) -> bool:
@@ -75,7 +90,7 @@ class PendingMarker:
             if not self.is_command_owed:
                 if self.is_unapplied:
                     text += f"{_UNAPPLIED}\n"
-                text += f"{_NOT_OWED}\n"  # releases up to 0.14.0 read only the last line
+                text += f"{_NOT_OWED}\n"
         with suppress(OSError):
             if not reason and not self.is_command_owed:
                 self._path.unlink()

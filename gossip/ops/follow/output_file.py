@@ -8,20 +8,53 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 from secrets import token_hex
+from typing import NamedTuple
 
 from gossip.common.util.atomic_file import replace_atomically
 
-# A file that cannot be replaced for one of these reasons may still be writable in place.
-_IN_PLACE_ERRNOS = (errno.EBUSY, errno.EROFS, errno.EACCES, errno.EPERM)
+# A file that cannot be replaced for one of these reasons may still be writable in place. EINVAL is for an
+# owner that has no ID in this container.
+_IN_PLACE_ERRNOS = (errno.EBUSY, errno.EROFS, errno.EACCES, errno.EPERM, errno.EINVAL, errno.ENOTSUP)
+_ACL = "system.posix_acl_access"
+_CONTENT_ATTRIBUTES = ("security.ima", "security.evm", "security.capability")  # void for another content
 
 
-def write_file(path: Path, data: bytes) -> None:
-    """Replace a file atomically, keeping its mode and owner. Raises OSError.
+class Permissions(NamedTuple):
+    """Who may read and write a file. The extended `attributes` include its ACL and its SELinux label."""
 
-    A file that cannot be replaced, such as a container's bind-mounted /etc/hosts, is overwritten in place.
+    uid: int
+    gid: int
+    mode: int
+    attributes: dict[str, bytes]
+
+
+def read_permissions(file: Path | int) -> Permissions | None:
+    """Return the permissions of a path or descriptor, or None if there is no such file. Raises OSError."""
+    try:
+        status = os.stat(file)
+    except FileNotFoundError:
+        return None
+    names: list[str] = []
+    with suppress(AttributeError, OSError):  # only Linux has them, and not on every file system
+        names = os.listxattr(file)
+    attributes = {name: os.getxattr(file, name) for name in names if name not in _CONTENT_ATTRIBUTES}
+    return Permissions(status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode), attributes)
+
+
+def write_file(path: Path, data: bytes, permissions: Permissions | None = None) -> None:
+    """Replace a file atomically, keeping its permissions. Raises OSError.
+
+    A new file gets `permissions`, or else those that the umask and the directory give it. A file is
+    overwritten in place if it cannot be replaced, such as a container's bind-mounted /etc/hosts, or if this
+    user cannot give its permissions to a successor.
     """
     try:
-        _replace_keeping_owner(path, data)
+        permissions = read_permissions(path) or permissions
+        # Private at first, because whoever opens the file now could still read it after the chmod.
+        with replace_atomically(path, _name_temporary(path), 0o600 if permissions else 0o666) as file:
+            if permissions:
+                _apply_permissions(file.fileno(), permissions)
+            file.write(data)
     except OSError as error:
         if error.errno not in _IN_PLACE_ERRNOS or not path.exists():
             raise
@@ -30,30 +63,29 @@ def write_file(path: Path, data: bytes) -> None:
             file.truncate()
 
 
-def _replace_keeping_owner(path: Path, data: bytes) -> None:
-    """Replace `path` atomically, with its mode and owner if it exists. Other writers may do the same."""
-    with replace_atomically(path, _name_temporary(path), 0o666) as file:
-        with suppress(FileNotFoundError):
-            old = path.stat()
-            os.chown(file.fileno(), old.st_uid, old.st_gid)
-            os.chmod(file.fileno(), stat.S_IMODE(old.st_mode))
-        file.write(data)
+def _apply_permissions(fd: int, wanted: Permissions) -> None:
+    """Give a new file exactly these permissions. Raises OSError.
+
+    With an ACL, the group's bits of the mode are only a mask. Without the ACL, they would give the owning
+    group the rights of every named user. Likewise they would bring to life an ACL that the file has inherited
+    from its directory.
+    """
+    created = read_permissions(fd)
+    inherited = created.attributes if created else {}
+    os.chown(fd, wanted.uid, wanted.gid)
+    if _ACL in inherited:
+        os.removexattr(fd, _ACL)
+    # The ACL comes last, because it may take away the right to set the other attributes.
+    for name in sorted(wanted.attributes, key=lambda name: name == _ACL):
+        if name == _ACL or wanted.attributes[name] != inherited.get(name):  # SELinux may forbid relabelling
+            os.setxattr(fd, name, wanted.attributes[name])
+    os.chmod(fd, wanted.mode)
 
 
 def write_private_file(path: Path, data: bytes) -> None:
     """Replace `path` atomically with a file that only this user can read. Raises OSError."""
     with replace_atomically(path, _name_temporary(path), 0o600) as file:
         file.write(data)
-
-
-def sync_directory(directory: Path) -> None:
-    """Make the renames and deletions in `directory` durable, if its file system supports that."""
-    with suppress(OSError):
-        fd = os.open(directory, os.O_RDONLY)
-        try:
-            os.fsync(fd)
-        finally:
-            os.close(fd)
 
 
 def list_outputs_with(directory: Path, suffix: str) -> set[Path]:

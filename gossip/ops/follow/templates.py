@@ -11,6 +11,7 @@ renamed.
 from __future__ import annotations
 
 import json
+import os
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -72,7 +73,7 @@ class _Loader(jinja2.FileSystemLoader):
         problem = ""
         if not path.is_file():
             raise jinja2.TemplateNotFound(template)
-        changed_at = path.stat().st_mtime_ns
+        version = _identify_version(path)
         try:
             text = read_text(path, TEMPLATE_MAX)
         except UnreadableError as error:
@@ -84,14 +85,20 @@ class _Loader(jinja2.FileSystemLoader):
             problem = f"{tags} tags; expected at most {_TAGS_MAX}"
         if problem:
             raise TemplateError(problem, location=printable(str(path)))
-        return text, str(path), lambda: path.is_file() and path.stat().st_mtime_ns == changed_at
+        return text, str(path), lambda: path.is_file() and _identify_version(path) == version
+
+
+def _identify_version(path: Path) -> tuple[int, int]:
+    """Return what changes with a file. Reproducible builds give the files of all releases the same time."""
+    status = path.stat()
+    return status.st_ino, status.st_mtime_ns
 
 
 class Template:
     """A template file, reloaded whenever it changes."""
 
     def __init__(self, name: str, variables: Mapping[str, str], service: str | None = None) -> None:
-        """Load the bundled template `name`, or else the file at that path. Raises TemplateError.
+        """Use the bundled template `name`, or else the file at that path. It is loaded when it is needed.
 
         With `service`, the template's `members` are the instances of that service.
         """
@@ -115,6 +122,13 @@ class Template:
             "tagged": tagged,
             "tojson": _to_json,
         }
+
+    @property
+    def exists(self) -> bool:
+        return os.path.isfile(self._path)
+
+    def check(self) -> None:
+        """Load the template now. Raises TemplateError."""
         try:
             self._environment.get_template(self._path.name)
         except _TEMPLATE_ERRORS as error:

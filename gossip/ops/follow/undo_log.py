@@ -18,8 +18,9 @@ from pathlib import Path
 from threading import Event, Thread
 from typing import NamedTuple
 
+from gossip.common.util.atomic_file import sync_directory
 from gossip.ops.follow.marker import open_directly
-from gossip.ops.follow.output_file import list_outputs_with, sync_directory, write_file, write_private_file
+from gossip.ops.follow.output_file import list_outputs_with, write_file, write_private_file
 
 _EXISTED = b"existed"
 _ABSENT = b"absent"
@@ -34,7 +35,7 @@ class _UndoLog(NamedTuple):
 
 @contextmanager
 def on_trial(output: Path, data: bytes, previous: bytes | None) -> Iterator[None]:
-    """Write `data`, and roll it back if the block raises. Otherwise call `accept` or `restore`."""
+    """Write `data`, and roll it back if the block raises. Otherwise call `discard` or `restore`."""
     state = _ABSENT if previous is None else _EXISTED
     _write(output, _UndoLog(_digest(data), state, previous or b""))
     try:
@@ -45,9 +46,10 @@ def on_trial(output: Path, data: bytes, previous: bytes | None) -> Iterator[None
         raise
 
 
-def accept(output: Path) -> None:
-    """End a trial, and keep its version."""
-    _remove(output)
+def discard(output: Path) -> None:
+    """End a trial by deleting its undo log, so that the file stays as it is."""
+    with suppress(OSError):
+        _locate(output).unlink()
 
 
 def restore(output: Path, previous: bytes | None) -> None:
@@ -56,8 +58,9 @@ def restore(output: Path, previous: bytes | None) -> None:
         output.unlink(missing_ok=True)
     elif not output.exists() or output.read_bytes() != previous:
         write_file(output, previous)
-    sync_directory(output.parent)  # or a power failure could bring the rejected version back
-    _remove(output)
+    with suppress(OSError):  # not every file system can
+        sync_directory(output.parent)  # or a power failure could bring the rejected version back
+    discard(output)
 
 
 def roll_back_unvalidated(output: Path) -> bool:
@@ -65,8 +68,8 @@ def roll_back_unvalidated(output: Path) -> bool:
     undo = _read(output)
     if undo is None:
         return False
-    if not _has_digest(output, undo.digest):
-        _remove(output)
+    if not output.exists() or _digest(output.read_bytes()) != undo.digest:
+        discard(output)
         return False
     restore(output, undo.previous if undo.state == _EXISTED else None)
     return True
@@ -118,17 +121,8 @@ def _write(output: Path, undo: _UndoLog) -> None:
         write_private_file(_locate(output), b"".join(b"# " + line for line in lines))
 
 
-def _remove(output: Path) -> None:
-    with suppress(OSError):
-        _locate(output).unlink()
-
-
 def _locate(output: Path) -> Path:
     return output.with_name(f".{output.name}.undo")
-
-
-def _has_digest(output: Path, digest: bytes) -> bool:
-    return output.exists() and _digest(output.read_bytes()) == digest
 
 
 def _digest(data: bytes) -> bytes:

@@ -18,7 +18,7 @@ from time import monotonic, sleep
 from gossip.core.backoff import next_backoff_s
 from gossip.ops.follow import FollowError, undo_log
 from gossip.ops.follow.exec_command import RETRY_BACKOFF_S, ExecError, run_command
-from gossip.ops.follow.output_file import write_file
+from gossip.ops.follow.output_file import read_permissions, write_file
 from gossip.ops.follow.unproven import UnprovenMark, is_unproven
 
 # While one file is tested for being at fault, it is absent, and the validation of all others fails.
@@ -94,7 +94,7 @@ class Validator:
             self._pause_s = next_backoff_s(self._pause_s, *RETRY_BACKOFF_S)
             self._retry_at = monotonic() + self._pause_s
             raise error from None
-        undo_log.accept(self._output)
+        undo_log.discard(self._output)
         self._mark.clear(neighbours)
         self._rejected = None
         self._pause_s = 0.0
@@ -128,6 +128,7 @@ class Validator:
         """
         self._seen_neighbours |= self._mark.list_neighbours()
         should_stay = when_unsure
+        permissions = read_permissions(self._output)
         try:
             undo_log.restore(self._output, None)
             result = self._test()
@@ -140,7 +141,7 @@ class Validator:
         finally:  # also after Ctrl-C
             if should_stay:
                 self._mark.save(content)
-                write_file(self._output, content)
+                write_file(self._output, content, permissions)
             else:
                 self._mark.clear()
         self._review_at = monotonic() + _REVIEW_S

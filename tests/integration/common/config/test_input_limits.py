@@ -63,4 +63,4 @@ def test_a_hosts_file_may_have_any_number_of_markers() -> None:
 def test_a_template_that_jinja_cannot_compile_is_rejected(text: str, tmp_path: Path) -> None:
     (tmp_path / "t.j2").write_text(text)
     with pytest.raises(TemplateError, match=r"t\.j2: "):
-        Template(str(tmp_path / "t.j2"), {})
+        Template(str(tmp_path / "t.j2"), {}).check()

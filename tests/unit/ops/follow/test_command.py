@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import sys
+from collections import Counter
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
@@ -284,6 +285,59 @@ def test_a_command_that_hangs_is_killed_with_what_it_started(tmp_path: Path) -> 
     wait_until(lambda: not child.exists() or child.read_text().split()[2] == "Z", "the end of its child")
 
 
+@pytest.fixture
+def runs_last(monkeypatch):
+    """Make each command seem to last for `runs_last[0]` seconds, without waiting that long."""
+    seconds = [0.0]
+    waited = Counter()
+
+    def has_ended_within(process, wait_s):
+        process.wait()
+        waited[process] += wait_s
+        return waited[process] >= seconds[0]
+
+    monkeypatch.setattr(follow_command, "_has_ended_within", has_ended_within)
+    monkeypatch.setattr("gossip.ops.follow.reporter._INTERVAL_S", 0)
+    return seconds
+
+
+@pytest.mark.parametrize(("seconds", "is_reported"), [(55, False), (600, True)])
+def test_a_slow_command_finishes_while_the_reports_go_on(tmp_path, runs_last, seconds, is_reported):
+    runs_last[0] = seconds
+    bench = Bench(tmp_path, "--validate", "true")
+    bench.show(look(TWO), look(TWO))
+    problems = [report["problem"] for report in bench.reports]
+    assert (bench.count(), problems[-1]) == (1, "") and len(problems) >= 10
+    assert ("--exec is still running after 60 s" in problems) is is_reported
+
+
+def test_a_command_that_was_killed_gets_more_time(bench, runs_last, clock, capsys):
+    runs_last[0] = 1000
+    bench.show(look(TWO))
+    assert "was killed after 900 s" in capsys.readouterr().err
+    clock[0] += 30
+    bench.show(look(TWO))
+    assert capsys.readouterr().err.endswith(": done\n")
+
+
+def test_a_service_outlives_a_template_that_is_broken_at_its_start(bench, tmp_path, monkeypatch):
+    def run(follower):
+        bench.follower = follower
+        assert bench.show(look(TWO)) == ["-"]
+        assert bench.reports[-1]["problem"].startswith("t.j2:1: ")
+        bench.template.write_text("repaired")
+        assert bench.show(look(TWO)) == ["repaired"]
+
+    monkeypatch.setattr(follow.Follower, "run", run)
+    monkeypatch.setattr(signal, "signal", Mock())
+    bench.template.write_text("{% for %}")
+    words = ["--output", str(bench.path), "--wait-s=0", "--template"]
+    assert follow.main([*words, str(bench.template), "--once"]) == 2
+    assert follow.main([*words, str(tmp_path / "typo.j2")]) == 2
+    assert follow.main([*words, str(bench.template)]) == 0
+    assert bench.text() == "repaired"
+
+
 def test_a_command_times_out_without_gevent() -> None:
     program = (
         "import sys; sys.modules['gevent'] = None;"
@@ -437,8 +491,6 @@ def test_a_file_follows_the_members(spawn: Spawn, tmp_path: Path) -> None:
 
 
 def test_a_new_follower_waits_until_a_restarted_seed_is_found(bench: Bench) -> None:
-    alone = look()
-    alone["picture"]["members"] = 1
-    alone["picture"]["rows"][0] |= {"started": 1000, "timestamp": 1000, "age_s": 1}
+    alone = look() | {"waiting": "it may be a restarted seed"}
     bench.path.write_text("5001,5002")
     assert bench.show(alone, alone, look(TWO, THREE)) == ["5001,5002", "5001,5002", "5001,5002,5003"]

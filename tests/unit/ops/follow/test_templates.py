@@ -131,7 +131,7 @@ def test_a_template_from_windows_is_the_same(tmp_path: Path) -> None:
 def test_a_template_that_cannot_be_read_is_named(data: bytes, problem: str, tmp_path: Path) -> None:
     (tmp_path / "t.j2").write_bytes(data)
     with pytest.raises(TemplateError, match=rf"/t\.j2: {problem}"):
-        Template(str(tmp_path / "t.j2"), {})
+        Template(str(tmp_path / "t.j2"), {}).check()
 
 
 def test_members_are_chosen_by_tags_and_ports(render: Render) -> None:
