@@ -93,8 +93,8 @@ class Members:
     def instances(self, service: str) -> list[Instance]:
         """Return the instances of a named service that should get traffic, by the same rule as `discover`.
 
-        The node defines its services under `[services]`. Raise NoService if it has none of this name, or is
-        too old to have services. An instance's member may be `dead` or `left`.
+        The node defines its services under `[services]`. Raise NoService if it has none of this name. An
+        instance's member may be `dead` or `left`.
 
         >>> settings = {"services": {"shop": {"port_tag": "http"}}}
         >>> with Cluster(tags={"http": "8080"}, settings=settings) as shop:
@@ -150,7 +150,7 @@ class Members:
 
         Use it as a simple leader election: the result normally changes only when that member goes out of
         service or an older one returns to it, not when another joins. It is not a lock. Members report their
-        start time by their own clocks, and members of versions that report none come last.
+        start time by their own clocks. Those that report none, such as Pygossip nodes, come last.
 
         >>> cluster.oldest(role="cache") == cluster.me
         True
@@ -382,7 +382,7 @@ class Cluster(Members):
         `problem`. Only this node and the networks in the setting `hooks.accept_from` may send queries.
 
         The decorator raises ValueError for an invalid name, and Refused if this user has read-only access to
-        the node or the node is too old.
+        the node.
 
         >>> @cluster.answers("size")
         ... def size(question):

@@ -19,9 +19,8 @@ from gossip.core.views.selection import (
     find_availability,
 )
 
-RESERVED_TAG_PREFIX = "gossipd."  # tags that gossipd sets itself; the library hides them
+_RESERVED_PREFIX = "gossipd."  # tags that gossipd sets itself; the library hides them
 NOBODY_ADDRESS = "nobody.invalid:0"  # never resolves (RFC 6761); an empty host would mean this host
-_STARTED_TAG = "gossipd.since"  # the start time; older nodes forward it as an ordinary tag
 
 
 class Tags(dict[str, str]):
@@ -256,23 +255,17 @@ class Answer:
 
 def member_from_row(row: MemberRow) -> Member:
     """Convert a live member's row from the control socket into a Member, hiding reserved tags."""
-    tags = row.tags
-    started = row.started
-    if any(name.startswith(RESERVED_TAG_PREFIX) for name in tags):
-        since = tags.get(_STARTED_TAG, "")
-        started = started or (int(since) if since.isascii() and since.isdigit() else 0)
-        tags = {name: value for name, value in tags.items() if not name.startswith(RESERVED_TAG_PREFIX)}
     return Member(
         address=row.address,
         name=row.name,
         state=row.state or 0,
-        tags=Tags(tags),
+        tags=Tags({name: value for name, value in row.tags.items() if not name.startswith(_RESERVED_PREFIX)}),
         health="suspect" if row.status == "suspect" else "ok",
         since=row.timestamp,
-        started=started or 0,
+        started=row.started or 0,
         unreachable_since=_age_to_timestamp(row.unreachable_s),
         unsteady_since=_age_to_timestamp(row.flapping_s),
-        ill=row.reported_reason,
+        ill=row.unhealthy_reason,
         failing=tuple([FailingCheck(each.name, each.why, each.affects) for each in row.failing]),
         availability=find_availability(row),
         policy=row.policy,

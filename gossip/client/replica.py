@@ -77,7 +77,7 @@ class Replica:
     def apply_full_sync(
         self,
         rows: Iterable[ControlMessage],
-        unverified: Container[str] | None = (),
+        unverified: Container[str] = (),
         allow: Sequence[str] = (),
         *,
         has_joined: bool = True,
@@ -86,9 +86,6 @@ class Replica:
 
         Rows received since `begin_full_sync` override the list. A member that is not listed is reported as
         dead, unless it is `unverified` or outside the node's `allow`. A frozen replica discards the list.
-
-        `unverified` is None for a node up to 0.11.0, whose list may lack a live member without saying so.
-        Such a member has left, as in that release, because a false death could start a failover.
 
         `has_joined` is the node's verdict. Once true, it holds for as long as the node's process runs.
         Otherwise a first worker would drop its keys while it probes the second.
@@ -101,11 +98,11 @@ class Replica:
         events: list[Event] = []
         current = {address: row for address, row in current.items() if row.status != "unknown"}
         unlisted = [member for address, member in self.snapshot.members.items() if address not in current]
-        self.awaited = {member.address for member in unlisted if member.address in (unverified or ())}
+        self.awaited = {member.address for member in unlisted if member.address in unverified}
         for member in unlisted:
             has_moved = member.address == self.snapshot.own_address
             is_excluded = bool(allow) and not is_in_networks(Address.parse(member.address).host, tuple(allow))
-            if has_moved or is_excluded or unverified is None:
+            if has_moved or is_excluded:
                 changes[member.address] = None
                 events.append(MemberLeft(replace(member, health="left")))
             elif member.address not in self.awaited:

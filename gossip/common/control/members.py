@@ -133,7 +133,7 @@ def _members_from_rows(rows: Sequence[MemberRow], policy: Policy) -> list[Templa
                 state=row.state,
                 health=row.status,
                 is_usable=not row.is_live or row.usable,
-                ill=row.reported_reason,
+                ill=row.unhealthy_reason,
                 drained=row.drained,
                 is_starting=bool(row.starting),
                 is_overdue=is_failing(row),

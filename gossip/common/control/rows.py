@@ -1,6 +1,6 @@
 """A node's member rows, decoded for clients: the library, `roll`, `follow`, `inventory` and `install`.
 
-Only this module knows the JSON keys of a row, and what to assume if an older node omits one. Decode a reply
+Only this module knows the JSON keys of a row, and what it means that one is absent. Decode a reply
 where it arrives, so that mypy checks every later read. The node's side is `MemberView`, which needs msgspec;
 the library must not import that.
 """
@@ -28,23 +28,19 @@ class MemberRow:
     """A member or tombstone. The fields are those of `MemberView`, with these differences:
 
     name: "" if it has none.
-    reported_reason: why it reports itself as unhealthy, or "".
-    unhealthy_reason: the same, but "" if an older node ignores the report because of `health.keep_ill`.
+    unhealthy_reason: why it reports itself as unhealthy, or "".
     policy: the node's own in its own row, and the default in every other.
     """
 
     def __init__(self, row: Mapping[str, Any]) -> None:
-        """Decode the JSON row of a node of any version."""
         self.address: str = row["address"]
         self.name: str = row.get("name") or ""
         self.tags: Mapping[str, str] = row.get("tags", {})
         self.status: str = row.get("status", "unknown")
         self.state: int | None = row.get("state")
         self.timestamp: int = row.get("timestamp") or 0
-        self.age_s: float = row.get("age_s") or 0.0
         self.started: int | None = row.get("started")
         self.contact_s: float | None = row.get("contact_s")
-        self.learned_from: str | None = row.get("learned_from")
         self.is_own: bool = row.get("is_own", False)
         self.blacklisted: str | None = row.get("blacklisted")
         self.displaced: bool = row.get("displaced", False)
@@ -53,16 +49,10 @@ class MemberRow:
         self.unreachable_s: float | None = row.get("unreachable_s")
         self.flapping_s: float | None = row.get("unsteady_s")
         self.usable: bool = row.get("usable", True)
-        self.reported_reason: str = row.get("ill") or ""
-        # An older node states no policy; its `keep_ill` shows only in `usable`.
-        self.unhealthy_reason = self.reported_reason if "discovery" in row or not self.usable else ""
+        self.unhealthy_reason: str = row.get("ill") or ""
         self.unhealthy_since: int | None = row.get("ill_since")
         self.drained: str | None = row.get("drained")
-        may_return = (
-            self.status == self.blacklisted == "left" and self.drained is None and "successor" not in row
-        )
-        # An older node does not say whether a leave was final, as that of a library without a name is.
-        self.expected_back: bool = row.get("expected_back", may_return and bool(row.get("name")))
+        self.expected_back: bool = row.get("expected_back", False)
         self.failing = _read_checks(row.get("failing"))
         self.starting = _read_checks(row.get("starting"))
         self.restarted: bool = row.get("restarted", False)

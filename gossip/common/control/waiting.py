@@ -5,9 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Set
 from typing import Any
 
-from gossip.common.control.rows import read_view
-from gossip.core.dissemination.completeness import FIRST_PEER_S
-
 
 def why_waiting(reply: Mapping[str, Any], known: Set[str] | None) -> str | None:
     """Return why the list in a `look` reply should not replace the client's own yet, or None.
@@ -17,17 +14,4 @@ def why_waiting(reply: Mapping[str, Any], known: Set[str] | None) -> str | None:
     """
     if known is not None and not known and not reply.get("incomplete"):
         return None
-    return reply["waiting"] if "waiting" in reply else _guess_for_older_node(reply, known)
-
-
-def _guess_for_older_node(reply: Mapping[str, Any], known: Set[str] | None) -> str | None:
-    """Decide for a node up to 0.9.0, which may be a restarted seed that its peers have not all found yet."""
-    own, *others = read_view(reply).rows
-    if not own.started or own.timestamp + own.age_s - own.started >= FIRST_PEER_S:
-        return None
-    if known is None:
-        is_found = any(row.learned_from in ("join", "user") for row in others)  # it is not the seed
-    else:
-        is_found = known <= {row.address for row in (own, *others)}
-    reason = None if is_found else "the node has just started, and may not have found all members"
-    return reply.get("incomplete") or reason
+    return reply.get("waiting")

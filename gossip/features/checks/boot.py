@@ -7,7 +7,7 @@ checks have passed. They are then presumed to pass after a restart.
 A host can also be in service without that: it has no checks yet, or one that always fails, as on a replica.
 The file then says only that the start-up has ended, and the checks that did not fail are presumed to pass.
 That holds only for the same tags, because a restart that gives a new host its role may precede the
-application. Versions up to 0.14.0 take that text for another boot.
+application.
 """
 
 from __future__ import annotations

@@ -16,7 +16,6 @@ from typing import Final, NamedTuple
 _CAP_NET_RAW: Final = 1 << 13  # linux/capability.h
 _SECCOMP_FILTER: Final = "2"
 _PING: Final = re.compile(r"\b(?:f?ping6?|arping|check_(?:f?ping|icmp|dhcp))\b")
-_PROCESS_CHECK: Final = re.compile(r"\b(?:pgrep|pidof|ps|check_procs)\b")
 _DENIED: Final = re.compile(r"not permitted|permission denied|could not interpret|as root|setuid", re.I)
 _SETUID: Final = re.compile(r"no new privileges|effective uid is not 0", re.I)
 _PATH: Final = re.compile(r"(?<![\w/.:-])/[\w./+@-]+")
@@ -38,7 +37,6 @@ class Sandbox(NamedTuple):
     lacks_raw_sockets: bool = False  # and no program can gain them
     is_read_only: bool = False
     hidden: Sequence[str] = ()  # keys of `_HIDDEN_BY` that have been replaced
-    hides_processes: bool = False  # as the unit of an earlier release does
 
 
 def read_sandbox(environment: Mapping[str, str], proc: Path = Path("/proc/self")) -> Sandbox:
@@ -66,7 +64,6 @@ def read_sandbox(environment: Mapping[str, str], proc: Path = Path("/proc/self")
         lacks_raw_sockets=not int(status.get("CapBnd", "-1"), 16) & _CAP_NET_RAW,
         is_read_only="ro" in topmost.get("/", ("", []))[1],
         hidden=[directory for directory in _HIDDEN_BY if is_replaced(directory)],
-        hides_processes=any(mount[4] == "/proc" and "hidepid=" in mount[-1] for mount in mounts),
     )
 
 
@@ -75,8 +72,6 @@ def explain_failure(program: Sequence[str], output: str, sandbox: Sandbox) -> st
     text = " ".join([*program, output])
     if sandbox.has_no_new_privileges and _SETUID.search(output):
         return "the systemd sandbox forbids sudo; see NoNewPrivileges="
-    if sandbox.hides_processes and _PROCESS_CHECK.search(" ".join(program)):
-        return "the systemd sandbox hides processes; set ProtectProc=default"
     if sandbox.lacks_raw_sockets and _PING.search(text) and _DENIED.search(output):
         return "the systemd sandbox forbids ping; see AmbientCapabilities=CAP_NET_RAW"
     if sandbox.is_read_only and "read-only file system" in output.lower():

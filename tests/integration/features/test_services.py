@@ -208,7 +208,7 @@ def test_an_unknown_service_is_an_error_everywhere():
         Template("nginx", {}, "shpo").render(decode_view(site.view), [], "")
     with pytest.raises(NoService, match=problem):
         open_library(site).instances("shpo")
-    with pytest.raises(NoService, match=r"under \[services\]"):  # as with an older node
+    with pytest.raises(NoService, match=r"under \[services\]"):
         open_library(Site("")).instances("shop")
 
 

@@ -6,6 +6,7 @@ import errno
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from math import inf
 from typing import Any
 
 import gevent
@@ -324,6 +325,10 @@ def test_a_handler_that_is_refused_after_a_reconnect_is_logged(serve, caplog, mo
         wait_until(lambda: "queries called load will not be answered: only" in caplog.text)
 
 
+def build_picture(rows, waiting=None):
+    return {"incomplete": waiting, "waiting": waiting, "unverified": [], "picture": {"rows": rows}}
+
+
 def test_a_forked_program_keeps_its_members_until_the_restarted_node_has_verified_them() -> None:
     rows = to_builtins(FakeNodeApi().members())
     parent = Feed("", str(OWN), None)
@@ -332,19 +337,20 @@ def test_a_forked_program_keeps_its_members_until_the_restarted_node_has_verifie
     child.is_inherited = True
     child.subscribe(events := Events())
     for waiting, listed in ("probing", rows[:1]), (None, rows):
-        child._handle_full_sync({"incomplete": waiting, "waiting": waiting, "picture": {"rows": listed}})
+        child._handle_full_sync(build_picture(listed, waiting))
         assert str(PEER) in child.replica.snapshot.members
     assert [*iter(lambda: events.take(0), None)] == [EventsLost(0)]
 
 
-@pytest.mark.parametrize(("explanation", "health"), [({"unverified": []}, "dead"), ({}, "left")])
-def test_an_unlisted_member_is_dead_only_if_the_node_would_report_it_as_unverified(explanation, health):
+@pytest.mark.parametrize(("unverified", "health"), [([], "dead"), ([str(PEER)], "suspect")])
+def test_an_unlisted_member_is_dead_unless_the_node_reports_it_as_unverified(unverified, health):
     rows = to_builtins(FakeNodeApi().members())
     feed = Feed("", str(OWN), None)
     feed.replica.apply_full_sync(rows)
     feed.subscribe(events := Events())
     listed = [row for row in rows if row["address"] != str(PEER)]
-    feed._handle_full_sync({"incomplete": None, "waiting": None, "picture": {"rows": listed}} | explanation)
+    feed._awaits_until = inf
+    feed._handle_full_sync(build_picture(listed) | {"unverified": unverified})
     assert [event.member.health for event in iter(lambda: events.take(0), None)] == [health]
 
 

@@ -141,15 +141,10 @@ def test_the_oldest_is_stable_when_members_join() -> None:
     assert snapshot_of([]).select({}).oldest() is None
 
 
-def test_reserved_tags_are_hidden_and_give_the_start_time() -> None:
-    row = {"address": "10.0.0.1:5001", "name": None, "state": 3, "status": "ok", "timestamp": 9}
-    released = member_from_row(
-        MemberRow(row | {"tags": {"role": "db", "gossipd.since": "1797974325", "gossipd.new": "x"}})
-    )
-    todays = member_from_row(MemberRow(row | {"tags": {"role": "db"}, "started": 1797974325}))
-    for member in (released, todays):
-        assert (member.tags, member.started) == ({"role": "db"}, 1797974325)
-    assert member_from_row(MemberRow(row | {"tags": {"gossipd.since": "soon"}})).started == 0
+def test_reserved_tags_are_hidden() -> None:
+    row = {"address": "10.0.0.1:5001", "tags": {"role": "db", "gossipd.new": "x"}, "started": 1797974325}
+    member = member_from_row(MemberRow(row))
+    assert (member.tags, member.started) == ({"role": "db"}, 1797974325)
 
 
 def test_health_and_reachability_are_read_from_a_row() -> None:

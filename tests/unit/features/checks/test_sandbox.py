@@ -14,9 +14,8 @@ MOUNTS = """\
 2 1 0:5 / /dev ro,nosuid - tmpfs tmpfs rw
 3 1 0:6 /systemd/inaccessible/dir /home ro - tmpfs tmpfs rw
 4 1 8:1 /tmp/systemd-private-1-gossipd.service-a/tmp /tmp rw - ext4 /dev/sda1 rw
-5 1 0:7 / /proc rw - proc proc rw,hidepid=invisible
 """
-STRICT = Sandbox(True, True, True, True, ["/home", "/tmp", "/dev"], True)
+STRICT = Sandbox(True, True, True, True, ["/home", "/tmp", "/dev"])
 
 
 def test_the_sandbox_is_read_from_proc_but_only_under_systemd(tmp_path: Path) -> None:
@@ -40,7 +39,6 @@ def test_the_sandbox_is_read_from_proc_but_only_under_systemd(tmp_path: Path) ->
         ("chronyc", "adjtimex: Operation not permitted", "SystemCallFilter="),
         ("ping -c1 db", "1 packets transmitted, 0 received", ""),
         ("curl -o /dev/null http://db/tmp/x", "Connection refused", ""),
-        ("pgrep nginx", "", "ProtectProc="),
     ],
 )
 def test_only_a_failure_that_the_sandbox_explains_gets_a_hint(

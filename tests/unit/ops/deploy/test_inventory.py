@@ -199,17 +199,6 @@ def test_a_joining_node_is_awaited_only_briefly(wait_for_view: Callable[..., Clu
         wait_for_view(joining)
 
 
-@pytest.mark.parametrize(("uptime_s", "found"), [(1, 3), (60, 1)])
-def test_a_restarted_seed_is_given_time_to_be_found(
-    wait_for_view: Callable[..., ClusterView], uptime_s: int, found: int
-) -> None:
-    alone = view_of("a")
-    alone["rows"][0] |= {"started": 1000, "timestamp": 1000, "age_s": uptime_s}
-    views = [alone, alone, view_of("a", "b"), view_of("a", "b", "c")]
-    views[2]["rows"][0] = alone["rows"][0]
-    assert len(wait_for_view(*({"picture": view} for view in views)).rows) == found
-
-
 @pytest.mark.parametrize("incomplete", [None, "probing"])
 def test_the_wait_lasts_as_long_as_the_node_says(wait_for_view, incomplete):
     waiting = {"picture": view_of("a", "b"), "waiting": "probing", "incomplete": incomplete}
