@@ -123,10 +123,10 @@ groups:
           do: "Run `gossipd doctor` on that host for the reason and the remedy."
       - alert: GossipdManyBlacklisted
         expr: >-
-          sum without(status) (gossipd_members{status=~"unreachable|dead"}) > 2
+          sum without(status) (gossipd_members{status="dead"}) > 2
           and
-          sum without(status) (gossipd_members{status=~"unreachable|dead"})
-          / sum without(status) (gossipd_members{status=~"ok|suspect|unreachable|dead"}) > 0.25
+          sum without(status) (gossipd_members{status="dead"})
+          / sum without(status) (gossipd_members{status=~"ok|suspect|dead"}) > 0.25
         for: 10m
         labels: {severity: critical}
         annotations:

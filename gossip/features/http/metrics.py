@@ -354,15 +354,15 @@ class StateMetrics(Struct, frozen=True, eq=False):
         members = GaugeMetricFamily(
             "gossipd_members",
             "Known nodes by status, including this node. Only `ok` and `suspect` (last request unanswered) "
-            "are members. `blocked` means by an operator. `unreachable` is always 0: use "
-            "`gossipd_members_unreachable`.",
+            "are members. `blocked` means by an operator. An `unreachable` member also counts as `ok` or "
+            "`suspect`.",
             labels=["status"],
         )
         members.add_metric(["ok"], now.members - stats.suspects)
         members.add_metric(["suspect"], stats.suspects)
         for status in TOMBSTONE_STATUSES:
             members.add_metric([status], now.tombstones.get(status, 0))
-        members.add_metric(["unreachable"], 0)  # always 0: unreachable nodes remain members
+        members.add_metric(["unreachable"], stats.unreachable)
         yield members
         yield _gauge(
             "members_unreachable", "Live members that this node cannot reach directly.", stats.unreachable

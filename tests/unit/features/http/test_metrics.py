@@ -6,6 +6,7 @@ import errno
 import re
 import time
 
+import msgspec
 import pytest
 from prometheus_client.openmetrics import exposition as openmetrics
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
@@ -277,3 +278,12 @@ def test_members_that_left_are_named_up_to_a_limit():
     since = found['gossipd_left_since_timestamp_seconds{address="10.0.0.2:5001",name="db-0"}']
     assert began - 600.5 <= since <= time.time() - 599.5
     assert sum(series.startswith("gossipd_left_since") for series in found) == 100
+
+
+def test_unreachable_members_are_counted_under_their_status(monkeypatch) -> None:
+    node = FakeNodeApi()
+    stats = msgspec.structs.replace(node.stats(), unreachable=1)
+    monkeypatch.setattr(node, "stats", lambda: stats)
+    found = scrape(new(), make_state_metrics(node))
+    counts = [found[f'gossipd_members{{status="{status}"}}'] for status in ("ok", "suspect", "unreachable")]
+    assert counts == [1, 1, 1]
