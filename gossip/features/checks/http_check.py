@@ -9,15 +9,14 @@ for a healthy host instead of this one.
 from __future__ import annotations
 
 from collections.abc import Callable
-from math import inf
 from string import punctuation
-from time import monotonic
-from typing import Final
+from typing import Any, Final
 from urllib.parse import SplitResult, quote, urljoin, urlsplit
 
 from gossip.common.config.checks import CheckSpec
 from gossip.common.config.urls import parse_url
 from gossip.server.api import CheckRemark
+from gossip.server.net.outbound.dial import lookup_or_recall
 from gossip.server.net.outbound.http_client import LOCATION_CHARS_MAX, HttpClient
 from gossip.server.net.outbound.http_messages import Content, Response, url_authorization
 from gossip.server.net.outbound.https import TlsOptions
@@ -27,22 +26,27 @@ _REDIRECTS: Final = (301, 302, 303, 307, 308)
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 # Closing with unread data resets the connection, which servers log as an error.
 _BODY_BYTES: Final = 256 * 1024
+_LOOKUP_TIME_SHARE: Final = 0.05  # of the timeout; each redirect looks the name up again
 
 
 class Progress:
     """How far a check has come, for the reason of a failure.
 
-    lookup_ended_at: the monotonic time at which the first name lookup ended.
+    has_addresses: whether a name lookup has ended.
     detour: ends the reason. After a redirect it names the scheme and port, but not the path, which may hold
         a token.
     """
 
-    def __init__(self) -> None:
-        self.lookup_ended_at = inf
+    def __init__(self, timeout_s: float) -> None:
+        self._lookup_patience_s = _LOOKUP_TIME_SHARE * timeout_s
+        self.has_addresses = False
         self.detour = ""
 
-    def end_lookup(self) -> None:
-        self.lookup_ended_at = min(self.lookup_ended_at, monotonic())
+    def look_up(self, host: str, port: int) -> list[Any]:
+        """Return a host's addresses. All hosts share their name servers, so an outage must fail no check."""
+        addresses = lookup_or_recall(host, port, self._lookup_patience_s)
+        self.has_addresses = True
+        return addresses
 
 
 class HttpCheck:
@@ -128,7 +132,7 @@ class HttpCheck:
         tls = TlsOptions(server_name=check.server_name, verify=False)
         if origin == _find_origin(self._start):
             tls = tls._replace(ca_file=check.ca_file, verify=check.verify)
-        response = HttpClient(on_lookup=self._progress.end_lookup).request(
+        response = HttpClient(lookup=self._progress.look_up).request(
             method,
             url.geturl(),
             Content(headers=headers),

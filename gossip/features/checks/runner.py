@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
-from math import inf
 from time import monotonic
 from urllib.parse import urlsplit
 
@@ -25,12 +24,11 @@ from gossip.features.checks.output import (
 )
 from gossip.features.checks.sandbox import explain_failure, read_sandbox
 from gossip.server.api import CheckRemark
-from gossip.server.net.outbound.dial import connect_to_any, lookup_addresses
+from gossip.server.net.outbound.dial import connect_to_any
 from gossip.server.net.outbound.http_messages import describe_request_error
 
 STALE_RESULT_S = 60.0  # how long a result stands while the check cannot run
 _BODY_TIME_SHARE = 0.9  # of the timeout: the status decides, so a slow body must not fail the check
-_SLOW_LOOKUP_S = 0.9  # a silent name server costs at least a second
 # By OpenSSL's verify code: 62 and 64 for a wrong name or IP, 18 to 21 for an unknown issuer.
 _CERTIFICATE_HINTS = {
     **dict.fromkeys((62, 64), "certificate: issued for another name; set #name=HOST in the URL"),
@@ -39,29 +37,33 @@ _CERTIFICATE_HINTS = {
 
 
 def run_check(
-    check: CheckSpec, timeout_s: float, on_remark: Callable[[CheckRemark], object] = lambda remark: None
+    check: CheckSpec,
+    timeout_s: float,
+    on_remark: Callable[[CheckRemark], object] = lambda remark: None,
+    *,
+    is_half_open: bool = False,
 ) -> str | None:
     """Run a check, and return a short failure reason, or None if it passed.
 
-    `on_remark` receives what else there is to know about a success.
+    `on_remark` receives what else there is to know about a success. For `is_half_open`, see `connect_to_any`.
     Raises SpawnResourceError if a local resource, such as file descriptors, is exhausted.
     """
     if check.kind == "exec":
         return _run_exec_check(check.program, timeout_s, on_remark)
-    began = monotonic()
-    progress = Progress()
+    progress = Progress(timeout_s)
     try:
         with Timeout(timeout_s):
             if check.kind == "tcp":
                 host, _, port = check.target.rpartition(":")
-                addresses = lookup_addresses(host.strip("[]"), int(port))
-                progress.end_lookup()
-                connect_to_any(addresses).close()
+                addresses = progress.look_up(host.strip("[]"), int(port))
+                connect_to_any(addresses, is_half_open=is_half_open).close()
                 return None
-            body_deadline = began + _BODY_TIME_SHARE * timeout_s
+            body_deadline = monotonic() + _BODY_TIME_SHARE * timeout_s
             return HttpCheck(check, body_deadline, progress).run(on_remark)
     except Timeout:
-        return _describe_timeout(timeout_s, progress.lookup_ended_at - began) + progress.detour
+        if not progress.has_addresses:
+            return f"the name lookup took longer than {timeout_s:g} s"
+        return f"no answer within {timeout_s:g} s{progress.detour}"
     except OSError as error:
         if missing := exhausted_resource(error):
             raise SpawnResourceError(missing) from None
@@ -69,23 +71,16 @@ def run_check(
         return hint or describe_request_error(error) + progress.detour
 
 
-def run_fallback_check(url: str, instance: Address, timeout_s: float) -> str | None:
+def run_fallback_check(
+    url: str, instance: Address, timeout_s: float, is_half_open: bool = False
+) -> str | None:
     """Run a service's fallback check on an instance, as `run_check` does. A reason names any other port."""
     check = parse_fallback_check(url, instance)
-    reason = run_check(check, timeout_s)
+    reason = run_check(check, timeout_s, is_half_open=is_half_open)
     if reason is None or "{address}" in url:
         return reason
     port = urlsplit(f"//{check.target}" if check.kind == "tcp" else check.target).port
     return f"port {port}: {reason}"
-
-
-def _describe_timeout(timeout_s: float, lookup_s: float) -> str:
-    """Say what used up a check's time. With a measured value in it, every run would announce a change."""
-    if lookup_s == inf:
-        return f"the name lookup took longer than {timeout_s:g} s"
-    if lookup_s >= _SLOW_LOOKUP_S:
-        return f"no answer within {timeout_s:g} s, including a slow name lookup"
-    return f"no answer within {timeout_s:g} s"
 
 
 def _run_exec_check(

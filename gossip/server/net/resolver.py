@@ -101,7 +101,7 @@ def lookup_host(host: str, port: int, kind: int = socket.SOCK_STREAM) -> list[An
         return run_in_thread(gevent.get_hub().threadpool, partial(_getaddrinfo, host, port, type=kind))
 
 
-def _lookup_or_diagnose(host: str, port: int) -> list[Any]:
+def lookup_or_diagnose(host: str, port: int) -> list[Any]:
     """Like `lookup_host`, but an outage that the C library reports as "no such name" raises EAI_AGAIN."""
     try:
         return lookup_host(host, port)
@@ -131,7 +131,7 @@ def resolve(name: str) -> list[Address]:
         return [address]
     host, port = split_host_port(name)
     host.encode("idna")  # raises UnicodeError for a name that DNS cannot carry
-    found = _lookup_or_diagnose(host.strip("[]"), port)
+    found = lookup_or_diagnose(host.strip("[]"), port)
     hosts = dict.fromkeys(str(sockaddr[0]) for *_, sockaddr in found)
     known = [try_parse_address(str(Address(host, port))) for host in hosts]
     usable = [address for address in known if address is not None]  # None: link-local, for example

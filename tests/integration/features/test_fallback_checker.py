@@ -130,7 +130,7 @@ def test_one_slow_answer_is_forgiven_and_a_hang_takes_at_most_five_seconds(site,
     clock = SimpleNamespace(now=0.0, passed_at=0.0)
     durations_s = [usual_s, 3.0, usual_s, usual_s]
 
-    def answer(check, timeout_s):
+    def answer(check, timeout_s, is_half_open):
         needs_s = durations_s.pop(0) if durations_s else inf
         clock.now += min(needs_s, timeout_s)
         if needs_s > timeout_s:
@@ -254,7 +254,7 @@ def test_a_host_is_not_abandoned_while_one_of_its_instances_passes(site, monkeyp
 def test_a_local_shortage_keeps_the_last_result_for_a_while(site, monkeypatch):
     attempts = []
 
-    def run_out(*arguments):
+    def run_out(*arguments, **_):
         attempts.append(arguments)
         raise SpawnResourceError("descriptors")
 
@@ -348,3 +348,11 @@ def test_the_removal_of_a_check_names_the_hosts_that_depend_on_it(site):
     site.crash_web()
     (warning,) = site.lb.daemon.config.change("services.shop.fallback_check=").warnings
     assert "only this check kept web in service" in warning
+
+
+def test_the_checks_of_a_lost_host_are_half_open(site, monkeypatch):
+    """MySQL and MariaDB ban a host that keeps connecting without a login."""
+    site.crash_web()
+    runs = []
+    monkeypatch.setattr(runner, "run_check", lambda check, timeout_s, is_half_open: runs.append(is_half_open))
+    wait_until(lambda: runs.count(True) > 1)

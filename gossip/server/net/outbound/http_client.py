@@ -70,8 +70,8 @@ class _Origin(NamedTuple):
 class HttpClient:
     """Sends one request at a time. With `keep_alive`, it reuses the connection, and must be closed.
 
-    Requests that run concurrently need a client each; creating one is cheap. `on_lookup` is called as soon as
-    the server's addresses are known. With `awaits_body`, a 2xx response must arrive whole within the timeout.
+    Requests that run concurrently need a client each; creating one is cheap. `lookup` returns the addresses
+    of a host and port. With `awaits_body`, a 2xx response must arrive whole within the timeout.
     """
 
     def __init__(
@@ -80,11 +80,11 @@ class HttpClient:
         use_proxy: bool = False,
         keep_alive: bool = False,
         awaits_body: bool = False,
-        on_lookup: Callable[[], object] = lambda: None,
+        lookup: Callable[[str, int], list[Any]] = dial.lookup_addresses,
     ) -> None:
         from gossip.server.net.outbound import http_exchange
 
-        self._on_lookup = on_lookup
+        self._lookup = lookup
         self._exchange = http_exchange.exchange
         self._use_proxy = use_proxy
         self._keep_alive = keep_alive
@@ -207,8 +207,7 @@ class HttpClient:
             self._open_tunnel(origin)
         if self._sock is None:
             with self._in_stage(Stage.LOOKUP):
-                addresses = dial.lookup_addresses(origin.host, origin.port)
-            self._on_lookup()
+                addresses = self._lookup(origin.host, origin.port)
             with self._in_stage(Stage.CONNECT):
                 self._sock = dial.connect_to_any(addresses)
         if origin.scheme == "https":

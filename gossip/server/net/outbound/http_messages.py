@@ -65,8 +65,7 @@ class Stage(StrEnum):
 class RequestError(OSError):
     """A request got no usable response. `reason` is a short phrase without credentials.
 
-    `__cause__` is the underlying error, if there is one. The stage is `PROXY` if the proxy failed and the
-    direct connection did too; `reason` then describes both.
+    `__cause__` is the underlying error, if there is one.
     """
 
     def __init__(self, stage: Stage, reason: str, *, is_timeout: bool = False) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import gevent
 import pytest
@@ -67,3 +67,21 @@ def test_a_refusal_is_reported_rather_than_a_missing_address_family() -> None:
 def test_an_ip_needs_no_name_server(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gossip.server.net.resolver.lookup_host", pytest.fail)
     assert [address for *_, address in dial.lookup_addresses(HOST, 80)] == [(HOST, 80)]
+
+
+@pytest.mark.skipif(not hasattr(socket, "TCP_QUICKACK"), reason="only Linux has TCP_QUICKACK")
+def test_half_open_connections_do_not_reach_the_servers_program() -> None:
+    """On a busy host, the delayed ACK may leave before the reset now and then."""
+    accepted = 0
+    with socket.create_server((HOST, 0), backlog=100) as listener:
+        addresses = dial.lookup_addresses(*listener.getsockname())
+        for _ in range(50):
+            dial.connect_to_any(addresses, is_half_open=True).close()
+        listener.setblocking(False)
+        with suppress(BlockingIOError):
+            while True:
+                listener.accept()[0].close()
+                accepted += 1
+    assert accepted < 25
+    with pytest.raises(ConnectionRefusedError):
+        dial.connect_to_any(addresses, is_half_open=True)
