@@ -8,9 +8,6 @@ from typing import Any
 
 from gossip.client.members import Refused
 
-# Signals.
-
-
 SettingsBySection = Mapping[str, Mapping[str, Any]]  # by section, as in config/gossipd.toml
 
 

@@ -38,13 +38,13 @@ class Progress:
     """
 
     def __init__(self, timeout_s: float) -> None:
-        self._lookup_patience_s = _LOOKUP_TIME_SHARE * timeout_s
+        self._lookup_wait_s = _LOOKUP_TIME_SHARE * timeout_s
         self.has_addresses = False
         self.detour = ""
 
     def look_up(self, host: str, port: int) -> list[Any]:
         """Return a host's addresses. All hosts share their name servers, so an outage must fail no check."""
-        addresses = lookup_or_recall(host, port, self._lookup_patience_s)
+        addresses = lookup_or_recall(host, port, self._lookup_wait_s)
         self.has_addresses = True
         return addresses
 

@@ -50,7 +50,7 @@ def write_file(path: Path, data: bytes, permissions: Permissions | None = None) 
     """
     try:
         permissions = read_permissions(path) or permissions
-        # Private at first, because whoever opens the file now could still read it after the chmod.
+        # Private at first, because a program that opens the file now could still read it after the chmod.
         with replace_atomically(path, _name_temporary(path), 0o600 if permissions else 0o666) as file:
             if permissions:
                 _apply_permissions(file.fileno(), permissions)

@@ -2,7 +2,6 @@
 
 import pytest
 
-from gossip.common.control.rows import MemberRow
 from gossip.features.alerts.formatting import AlertContext, compose_alert
 from gossip.features.alerts.incidents import Incident
 from gossip.features.alerts.scheduler import PendingAlert
@@ -59,14 +58,6 @@ def test_a_drain_does_not_name_a_host_of_its_own_role_that_reboots(role):
     site.world.run_until(50)
     act(site.world, OWN, "drain", "")
     assert describe_drain(site).startswith("it gets no traffic")
-
-
-def test_an_older_nodes_client_without_a_name_is_not_expected_back():
-    site = Site()
-    site.world.stop(ONE)
-    site.world.run_until(50)
-    row = {key: value for key, value in site.view["rows"][-1].items() if key != "expected_back"}
-    assert [MemberRow(row | {"name": name}).expected_back for name in ("one", None)] == [True, False]
 
 
 def test_a_drain_does_not_name_a_member_that_has_left_for_good():

@@ -49,16 +49,16 @@ def lookup_addresses(host: str, port: int, kind: int = socket.SOCK_STREAM) -> li
     return _parse_ip(host, port, kind) or list(_lookups.result((host, port, kind), lookup))
 
 
-def lookup_or_recall(host: str, port: int, patience_s: float) -> list[Any]:
+def lookup_or_recall(host: str, port: int, wait_s: float) -> list[Any]:
     """Like `lookup_addresses`, but serve the last known addresses while no name server answers (RFC 8767).
 
-    With such addresses, wait only `patience_s`. The lookup goes on, and a later call gets its result.
+    With such addresses, wait only `wait_s`. The lookup goes on, and a later call gets its result.
     """
     if addresses := _parse_ip(host, port, socket.SOCK_STREAM):
         return addresses
     key = host, port
     lookup = _lookups.start(key, partial(_refresh_last_known, host, port))
-    lookup.join(patience_s)
+    lookup.join(wait_s)
     found = _last_known.get(key) or lookup.get()
     if isinstance(found, OSError):
         raise found

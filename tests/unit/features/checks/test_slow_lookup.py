@@ -73,8 +73,8 @@ def test_the_last_address_serves_until_the_name_server_denies_it(monkeypatch, na
 
 
 def test_a_late_answer_replaces_the_last_address(name_server):
-    def look_up(patience_s):
-        return dial.lookup_or_recall("app.test", 80, patience_s)[0][-1][0]
+    def look_up(wait_s):
+        return dial.lookup_or_recall("app.test", 80, wait_s)[0][-1][0]
 
     assert look_up(0) == "127.0.0.1"
     name_server.is_up.clear()
