@@ -20,7 +20,7 @@ from gossip.common.config.loader import ConfigError, validate_setting
 from gossip.common.config.receivers import parse_receiver
 from gossip.common.config.setting_types import VerbatimFloat
 from gossip.common.util.text_file import UnreadableError
-from gossip.common.util.text_lines import LINE_MAX, split_lines
+from gossip.common.util.text_lines import LINE_MAX, split_chunks
 from gossip.common.util.toml_file import parse_toml
 from gossip.core.text import printable
 from gossip.core.user_messages import parse_user_message
@@ -164,13 +164,17 @@ def _command(data: bytes) -> None:
     assert all("\x1b" not in line and "\n" not in line for line in result.lines)
 
 
+def _split_lines(chunks: list[bytes]) -> list[bytes | None]:
+    return [line for lines, _ in split_chunks(chunks, LINE_MAX) for line in lines]
+
+
 def _log(data: bytes) -> None:
     """Lines are the same however they come, and an event that was found is found again as it is."""
     try:
-        whole = list(split_lines([data], LINE_MAX))
+        whole = _split_lines([data])
     except UnreadableError:
         return
-    assert list(split_lines([data[at : at + 7] for at in range(0, len(data), 7)], LINE_MAX)) == whole
+    assert _split_lines([data[at : at + 7] for at in range(0, len(data), 7)]) == whole
     for found in parse_log_events(whole):
         if isinstance(found, LogEvent):
             assert list(parse_log_events([found.line])) == [found]
@@ -383,7 +387,6 @@ PARSERS = {
         (
             _EVENT + b"\n" + b"Dec 18 host gossipd[1]: " + _EVENT + b'\r\n{"a":{"b":' + _EVENT + b"}}\n",
             b"\xef\xbb\xbf{\n" + _EVENT[1:-1].replace(b",", b",\n") + b"\n}\n",
-            b"\xff\xfe" + _EVENT.decode().encode("utf-16-le"),
         ),
     ),
     "tags": Parser(_tags, (b"role=db&zone=%C3%A4&%2D=", b"-")),

@@ -1,10 +1,7 @@
-"""Read the small text files that users supply, such as settings and secrets, whichever editor saved them.
+"""Read the small text files that users supply, such as settings and secrets.
 
-Input may be UTF-8 with or without a byte-order mark, or UTF-16 with one, and may have CRLF line endings.
-Anything else raises UnreadableError, which names the cause and, if known, the line.
-
-Text is never decompressed. As a last resort, a file that is not UTF-8 is, because released versions accept
-compressed files everywhere. Logs and pipes are read by `gossip.common.util.text_lines`.
+Text is UTF-8, with or without a byte-order mark, and with any line endings. Logs and pipes are read by
+`gossip.common.util.text_lines`.
 """
 
 from __future__ import annotations
@@ -14,12 +11,9 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
-from io import BufferedReader, BytesIO
-from itertools import chain
 from pathlib import Path
-from typing import Final
+from typing import IO, Final
 
-from gossip.common.util.compression import DamagedError, read_chunks, read_decompressed
 from gossip.common.util.disk import call_disk
 from gossip.common.util.paths import expand_path
 from gossip.core.text import describe_error, format_size
@@ -27,19 +21,8 @@ from gossip.core.text import describe_error, format_size
 SETTINGS_MAX: Final = 4 << 20  # 50,000 addresses take 1 MiB
 SECRET_MAX: Final = 1 << 20  # a bundle of all public CAs is a quarter of this size
 TEMPLATE_MAX: Final = 1 << 20
-_UTF8_BOM: Final = codecs.BOM_UTF8
-_UTF16: Final = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
-_UTF32: Final = (codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)
-_UNSUPPORTED_FORMATS: Final = {
-    b"PK\x03\x04": "a ZIP archive, or an Excel or Word document",
-    b"\x28\xb5\x2f\xfd": "compressed with zstd: decompress it first",
-    b"\x04\x22\x4d\x18": "compressed with lz4: decompress it first",
-    b"7z\xbc\xaf": "a 7-Zip archive",
-    b"%PDF": "a PDF",
-    b"{\\rtf": "RTF: save it as plain text",
-    b"\xd0\xcf\x11\xe0": "a legacy Excel or Word document",
-}
-_MAGIC_NUMBERS: Final = (_UTF8_BOM, *_UTF16, *_UTF32, *_UNSUPPORTED_FORMATS)
+_CHUNK_BYTES: Final = 1 << 18
+NOT_UTF8: Final = "expected uncompressed text in UTF-8"
 
 _awaits_pipes = False
 
@@ -49,22 +32,24 @@ class UnreadableError(Exception):
 
 
 def read_text(path: str | Path, limit: int) -> str:
-    """Return a file's text, of at most `limit` bytes after decompression. Raises UnreadableError."""
+    """Return the text of a file that has at most `limit` bytes. Raises UnreadableError."""
     data = _read_bytes(path, limit)
     try:
-        text = data.decode("utf-8")
+        text = data.decode("utf-8-sig")
     except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        byte = data[error.start]
-        latin1 = bytes([byte]).decode("cp1252", "replace")
-        seen = f", {latin1} in Latin-1" if latin1.isalpha() else ""
-        raise UnreadableError(f"not UTF-8 at line {line} (byte {byte:02X}{seen})") from None
+        line = error.object.count(b"\n", 0, error.start) + 1
+        raise UnreadableError(f"{NOT_UTF8}, but line {line} is not") from None
+    if "\0" in text:  # UTF-16 without a byte-order mark decodes too, and so does what a power failure leaves
+        raise UnreadableError(f"{NOT_UTF8}, but found zero bytes")
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
 def read_pem(path: str | Path, limit: int = SECRET_MAX) -> bytes:
     """Return a PEM file's bytes undecoded, as PEM allows any bytes between blocks. Raises UnreadableError."""
-    return _read_bytes(path, limit)
+    data = _read_bytes(path, limit)
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):  # it looks right in an editor
+        raise UnreadableError(NOT_UTF8)
+    return data.removeprefix(codecs.BOM_UTF8)
 
 
 def read_verbatim(path: str | Path, limit: int) -> str:
@@ -72,16 +57,14 @@ def read_verbatim(path: str | Path, limit: int) -> str:
 
     Raises OSError, or UnreadableError if the file has more than `limit` bytes.
     """
-    return _read_raw(path, limit).decode("utf-8", "surrogateescape")
+    return _read_at_most(path, limit).decode("utf-8", "surrogateescape")
 
 
 @contextmanager
 def explain_read_errors() -> Iterator[None]:
-    """Turn the errors of opening, reading and decompressing into UnreadableError."""
+    """Turn the errors of opening and reading into UnreadableError."""
     try:
         yield
-    except DamagedError as error:
-        raise UnreadableError(str(error)) from None
     except (OSError, ValueError) as error:  # ValueError: a NUL or an unencodable character in the path
         # The user ID may be unexpected in a service.
         user = f" for user {os.geteuid()}" if isinstance(error, PermissionError) else ""
@@ -103,80 +86,24 @@ def awaiting_pipes() -> Iterator[None]:
 
 
 def _read_bytes(path: str | Path, limit: int) -> bytes:
-    """Return a file's contents, converted from UTF-16 if needed. Raises UnreadableError."""
+    """Read a path as a user wrote it, without waiting for a hung disk. Raises UnreadableError."""
     with explain_read_errors():
-        read = partial(_read_raw, expand_path(str(path)), limit)
-        is_awaited = _awaits_pipes and not call_disk(path, partial(os.path.isfile, expand_path(str(path))))
-        data = read() if is_awaited else call_disk(path, read)
-        if not _is_utf8(data):
-            data = b"".join(limit_size(read_decompressed(BufferedReader(BytesIO(data))), limit))
-        data = b"".join(convert_to_utf8(iter([data])))
-    if data and not data.strip(b"\0"):
-        raise UnreadableError("damaged: it contains only zero bytes, possibly after a power failure")
-    return data
+        expanded = expand_path(str(path))
+        if _awaits_pipes and not call_disk(path, partial(os.path.isfile, expanded)):
+            return _read_at_most(expanded, limit)
+        return call_disk(path, partial(_read_at_most, expanded, limit))
 
 
-def _read_raw(path: str | Path, limit: int) -> bytes:
+def _read_at_most(path: str | Path, limit: int) -> bytes:
     with open(path, "rb") as file:
-        return b"".join(limit_size(read_chunks(file), limit))
+        return b"".join(read_chunks(file, limit))
 
 
-def _is_utf8(data: bytes) -> bool:
-    try:
-        data.decode("utf-8")
-    except UnicodeDecodeError:
-        return False
-    return True
-
-
-def limit_size(chunks: Iterator[bytes], limit: int) -> Iterator[bytes]:
-    """Pass chunks through; raise UnreadableError once they exceed `limit` bytes in total."""
+def read_chunks(file: IO[bytes], limit: int) -> Iterator[bytes]:
+    """Yield a file's contents in chunks; raise UnreadableError once they exceed `limit` bytes in total."""
     size = 0
-    for chunk in chunks:
+    while chunk := file.read(_CHUNK_BYTES):
         size += len(chunk)
         if size > limit:
             raise UnreadableError(f"longer than {format_size(limit)}, which is the limit")
         yield chunk
-
-
-def _peek_magic(chunks: Iterator[bytes]) -> tuple[bytes, Iterator[bytes]]:
-    """Return enough leading bytes to identify a stream's format, and an iterator over the whole stream.
-
-    Reads no more chunks than needed, so an interactive stream is not held up.
-    """
-    head = b""
-    for chunk in chunks:
-        head += chunk
-        if not any(len(head) < len(known) and known.startswith(head) for known in _MAGIC_NUMBERS):
-            break
-    return head, chain((head,), chunks)
-
-
-def convert_to_utf8(chunks: Iterator[bytes]) -> Iterator[bytes]:
-    """Strip a byte-order mark and convert UTF-16 to UTF-8; raise UnreadableError for unsupported formats."""
-    head, chunks = _peek_magic(chunks)
-    for magic, what in _UNSUPPORTED_FORMATS.items():
-        if head.startswith(magic):
-            raise UnreadableError(f"this is {what}")
-    if head.startswith(_UTF32):
-        raise UnreadableError("this is UTF-32; save it as UTF-8")
-    if head.startswith(_UTF16):
-        yield from _from_utf16(chunks)
-        return
-    if 0 in head[:2] and 0 < max(head[:2]) < 128:
-        raise UnreadableError("this is UTF-16 without a byte-order mark; save it as UTF-8")
-    yield next(chunks, b"").removeprefix(_UTF8_BOM)
-    yield from chunks
-
-
-def _from_utf16(chunks: Iterator[bytes]) -> Iterator[bytes]:
-    """Convert a UTF-16 stream with a byte-order mark to UTF-8; raise UnreadableError if it is malformed."""
-    decoder = codecs.getincrementaldecoder("utf-16")()
-    try:
-        for chunk in chunks:
-            yield decoder.decode(chunk).encode()
-        decoder.decode(b"", final=True)
-    except UnicodeDecodeError as error:
-        raise UnreadableError(
-            f"damaged: starts as UTF-16, but is not valid UTF-16 ({error.reason})"
-        ) from None

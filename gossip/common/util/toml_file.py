@@ -1,4 +1,4 @@
-"""Read TOML, and explain common syntax errors such as missing or typographic quotes, or another format."""
+"""Read TOML, and explain common syntax errors such as missing or typographic quotes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,6 @@ _STRING: Final = re.compile(r""""(?:[^"\\\n]|\\.)*+"|'[^'\n]*+'""")
 _MANY_PARTS: Final = re.compile(rf"\.(?:[ \t]*+(?:[\w-]++|{_STRING.pattern})[ \t]*+\.){{99}}")
 # Skipping escapes keeps each quote in an unclosed string from starting another search to the end of the line.
 _ESCAPE_OR_STRING: Final = re.compile(rf'(\\["\\])|{_STRING.pattern}')
-_FORMATS: Final = {"{": "JSON", "<": "XML or HTML", "---": "YAML"}
 # Hints for syntax errors. Each pattern is matched against tomllib's message, a tab, and the offending line
 # with ‸ at the error's position.
 _SYNTAX_HINTS: Final = (
@@ -51,10 +50,7 @@ def read_toml(
 
     Unless `may_be_empty`, a file with only whitespace is an error.
     """
-    try:
-        text = read_text(path, SETTINGS_MAX)
-    except UnreadableError as error:
-        raise UnreadableError(f"{error}; expected a TOML file") from None
+    text = read_text(path, SETTINGS_MAX)
     if not (may_be_empty or text.strip()):
         raise UnreadableError(
             "is empty, possibly after a failed save; to use only the defaults, add a comment to it"
@@ -74,13 +70,7 @@ def parse_toml(text: str, parse_float: Callable[[str], Any] = float) -> dict[str
     try:
         return tomllib.loads(text, parse_float=parse_float)
     except (ValueError, RecursionError) as error:  # also an over-long number or excessive nesting
-        other = next((name for prefix, name in _FORMATS.items() if text.lstrip().startswith(prefix)), "")
-        why = (
-            f"this is {other}, not TOML"
-            if other
-            else f"not valid TOML: {_explain_syntax_error(text, str(error))}"
-        )
-        raise UnreadableError(why) from None
+        raise UnreadableError(f"not valid TOML: {_explain_syntax_error(text, str(error))}") from None
 
 
 def _explain_syntax_error(text: str, message: str) -> str:

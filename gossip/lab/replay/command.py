@@ -20,7 +20,7 @@ from gossip.lab.replay.standalone import bundle_page
 
 _LOG_MAX = 16 << 30  # bytes; parsing takes a minute or more per GiB
 _EPILOG = (
-    "Reads logs written by `--log-file` or `sim --record`, plain or compressed, and the output of "
+    "Reads logs written by `--log-file` or `sim --record`, also as .gz, .xz or .bz2, and the output of "
     "`journalctl`, `docker compose logs` or `kubectl logs`. Use - for standard input."
 )
 
@@ -53,9 +53,8 @@ def main(argv: Sequence[str]) -> int:
     log, duplicates = excerpt.render()
     if not log:
         before = f" before {args.until}" if excerpt.later else ""
-        raise ConfigError(
-            f"{abbreviate(', '.join(args.files))}: expected events{before}, one JSON object per line"
-        )
+        files = abbreviate(", ".join(args.files))
+        raise ConfigError(f"{files}: expected events{before}, one JSON object per line, in UTF-8")
     skipped["duplicated"] += duplicates
     if reasons := ", ".join(f"{many:,} {reason}" for reason, many in skipped.most_common() if many):
         print_note(f"skipped lines: {reasons}")

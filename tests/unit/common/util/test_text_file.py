@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import bz2
 import gzip
-import lzma
 from pathlib import Path
 
 import pytest
@@ -20,29 +18,13 @@ SAVED = {
     "mark": b"\xef\xbb\xbf" + PLAIN,
     "crlf": PLAIN.replace(b"\n", b"\r\n"),
     "cr": PLAIN.replace(b"\n", b"\r"),
-    "utf-16-le": b"\xff\xfe" + TEXT.encode("utf-16-le"),
-    "utf-16-be": b"\xfe\xff" + TEXT.encode("utf-16-be"),
-    "gz": gzip.compress(PLAIN),
-    "gz of two parts": gzip.compress(PLAIN[:9]) + gzip.compress(PLAIN[9:]),
-    "xz": lzma.compress(PLAIN),
-    "bz2": bz2.compress(PLAIN),
-    "gz of a Windows file": gzip.compress(b"\xff\xfe" + TEXT.replace("\n", "\r\n").encode("utf-16-le")),
 }
-UNREADABLE = {
-    "not UTF-8 at line 3 (byte F6, ö in Latin-1)": b"a\nb\nK\xf6ln",
-    "this is UTF-16 without a byte-order mark; save it as UTF-8": "name".encode("utf-16-le"),
-    "this is UTF-16 without a byte-order mark; save": "name".encode("utf-16-be"),
-    "this is UTF-32; save it as UTF-8": "name".encode("utf-32"),
-    "damaged: starts as UTF-16, but is not valid UTF-16 (truncated data)": b"\xff\xfen\0a",
-    "damaged: it contains only zero bytes, possibly after a power failure": bytes(100),
-    "damaged (Compressed file ended before the end-of-stream marker was": gzip.compress(PLAIN)[:-9],
-    "damaged (Error -3 while decompressing data": gzip.compress(PLAIN)[:10] + b"\xff" * 20,
-    "damaged (Corrupt input data)": lzma.compress(PLAIN)[:40] + b"x" * 40,
-    "damaged (Invalid data stream)": bz2.compress(PLAIN)[:20] + b"x" * 40,
-    "this is a ZIP archive, or an Excel or Word document": b"PK\x03\x04...",
-    "this is compressed with zstd: decompress it first": b"\x28\xb5\x2f\xfd...",
-    "longer than 1000 bytes, which is the limit": b"x" * 1001,
-    "longer than 1000 bytes, which is": gzip.compress(bytes(10**7)),
+NOT_UTF8 = {
+    "Latin-1": "Köln".encode("latin-1"),
+    **{name: "name".encode(name) for name in ("utf-16", "utf-16-le", "utf-16-be", "utf-32")},
+    "gzip": gzip.compress(PLAIN),
+    "zeros": bytes(100),
+    "text and zeros": PLAIN + bytes(100),
 }
 
 
@@ -55,12 +37,17 @@ def test_a_text_is_the_same_however_it_was_saved(how: str, tmp_path: Path) -> No
         assert list(read_lines(str(file), 1000)) == PLAIN.splitlines()
 
 
-@pytest.mark.parametrize("reason", UNREADABLE)
-def test_unreadable_input_is_explained(reason: str, tmp_path: Path) -> None:
-    (tmp_path / "file").write_bytes(UNREADABLE[reason])
-    with pytest.raises(UnreadableError) as refused:
+@pytest.mark.parametrize("how", NOT_UTF8)
+def test_any_other_file_is_refused_with_the_encoding_to_use(how: str, tmp_path: Path) -> None:
+    (tmp_path / "file.gz").write_bytes(NOT_UTF8[how])
+    with pytest.raises(UnreadableError, match="expected uncompressed text in UTF-8"):
+        read_text(tmp_path / "file.gz", 1000)
+
+
+def test_the_error_names_the_line(tmp_path: Path) -> None:
+    (tmp_path / "file").write_bytes(b"\xef\xbb\xbfa\nb\n\xf6")
+    with pytest.raises(UnreadableError, match="line 3"):
         read_text(tmp_path / "file", 1000)
-    assert str(refused.value).startswith(reason)
 
 
 @pytest.mark.parametrize("path", ["/no/such", "a\0b", "/"])
@@ -93,6 +80,7 @@ def test_a_pem_file_may_have_any_text_between_its_blocks(tmp_path: Path) -> None
     assert read_pem(tmp_path / "ca.pem") == b"S=K\xf6ln\n-----BEGIN"
 
 
-def test_text_that_begins_like_an_archive_is_not_decompressed(tmp_path: Path) -> None:
-    (tmp_path / "token").write_text("BZh91AYrandom\n")
-    assert read_text(tmp_path / "token", 1000) == "BZh91AYrandom\n"
+def test_a_pem_file_in_utf16_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "ca.pem").write_text("-----BEGIN", "utf-16")
+    with pytest.raises(UnreadableError, match="in UTF-8"):
+        read_pem(tmp_path / "ca.pem")

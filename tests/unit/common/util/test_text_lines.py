@@ -2,16 +2,43 @@
 
 from __future__ import annotations
 
+import bz2
 import gzip
 import lzma
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from itertools import repeat
 from pathlib import Path
 
 import pytest
 
 from gossip.common.util.text_file import UnreadableError
-from gossip.common.util.text_lines import read_lines, split_lines
+from gossip.common.util.text_lines import read_lines, split_chunks
+
+PACKERS = {"log": bytes, "log.gz": gzip.compress, "log.1.XZ": lzma.compress, "log.bz2": bz2.compress}
+
+
+def split_lines(chunks, max_line_bytes, **limits):
+    return (line for lines, _ in split_chunks(chunks, max_line_bytes, **limits) for line in lines)
+
+
+@pytest.mark.parametrize("name", PACKERS)
+def test_the_suffix_chooses_the_decompression(name: str, tmp_path: Path) -> None:
+    (tmp_path / name).write_bytes(PACKERS[name](b"\xef\xbb\xbfBZh\r\n\xf6\0\n"))
+    assert list(read_lines(str(tmp_path / name), 1000)) == [b"BZh", b"\xf6\0"]
+
+
+@pytest.mark.parametrize("data", [gzip.compress(b"a\n"), "a\n".encode("utf-16"), "ab\n".encode("utf-16-be")])
+def test_an_archive_without_its_suffix_or_utf16_is_refused(data: bytes, tmp_path: Path) -> None:
+    (tmp_path / "log").write_bytes(data)
+    with pytest.raises(UnreadableError, match="expected uncompressed text in UTF-8"):
+        list(read_lines(str(tmp_path / "log"), 1000))
+
+
+@pytest.mark.parametrize("name", ["log.gz", "log.xz", "log.bz2"])
+def test_a_suffix_that_does_not_fit_is_an_error(name: str, tmp_path: Path) -> None:
+    (tmp_path / name).write_bytes(b"plain text, and enough of it\n")
+    with pytest.raises(UnreadableError, match=r"^damaged"):
+        list(read_lines(str(tmp_path / name), 1000))
 
 
 def test_a_truncated_archive_is_explained(tmp_path: Path) -> None:
@@ -35,10 +62,10 @@ def test_a_line_is_yielded_before_the_stream_ends() -> None:
     assert list(got) == [b"\xef\xbb", b"!"]
 
 
-@pytest.mark.parametrize("pack", [gzip.compress, lzma.compress, bytes])
-def test_too_long_a_line_is_left_out(pack: Callable[[bytes], bytes], tmp_path: Path) -> None:
-    (tmp_path / "log").write_bytes(pack(b"a\n" + b"x" * 3_000_000 + b"\nb\n" + b"y" * 3_000_000))
-    assert list(read_lines(str(tmp_path / "log"), 10_000_000, max_line_bytes=1000)) == [
+@pytest.mark.parametrize("name", ["log", "log.gz"])
+def test_too_long_a_line_is_left_out(name: str, tmp_path: Path) -> None:
+    (tmp_path / name).write_bytes(PACKERS[name](b"a\n" + b"x" * 3_000_000 + b"\nb\n" + b"y" * 3_000_000))
+    assert list(read_lines(str(tmp_path / name), 10_000_000, max_line_bytes=1000)) == [
         b"a",
         None,
         b"b",
@@ -63,7 +90,7 @@ def test_a_stream_that_never_ends_its_line_is_refused(byte, found):
         list(split_lines(repeat(byte * 4096), 100, endless_bytes=1 << 20))
 
 
-@pytest.mark.parametrize(("device", "error"), [("zero", "only zero bytes"), ("urandom", "longer than 1 MiB")])
+@pytest.mark.parametrize(("device", "error"), [("zero", "only zero bytes"), ("urandom", "longer than|UTF-8")])
 def test_an_endless_device_is_refused(device, error, monkeypatch):
     monkeypatch.setattr("gossip.common.util.text_lines._ENDLESS_BYTES", 1 << 20)
     with pytest.raises(UnreadableError, match=error):

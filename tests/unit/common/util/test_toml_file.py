@@ -46,14 +46,6 @@ def test_a_syntax_error_gets_a_hint(text: str, reason: str) -> None:
     assert str(refused.value).startswith("not valid TOML: ") and str(refused.value).endswith(reason)
 
 
-@pytest.mark.parametrize(
-    ("text", "format"), [(' {"a": 1}', "JSON"), ("<a/>", "XML or HTML"), ("---\na: 1", "YAML")]
-)
-def test_another_format_is_named(text: str, format: str) -> None:
-    with pytest.raises(UnreadableError, match=f"^this is {format}, not TOML$"):
-        parse_toml(text)
-
-
 def test_long_names_take_no_longer_than_others() -> None:
     """Python's parser needs a second for a name of 6,000 parts, and four for one of 12,000."""
     began = time.process_time()

@@ -115,7 +115,7 @@ def test_a_mistake_names_file_and_line(render: Render, text: str, problem: str) 
 def test_a_template_from_windows_is_the_same(tmp_path: Path) -> None:
     text = "{% include 'other.j2' %}\nserver {{ node.address }};\n"
     (tmp_path / "t.j2").write_bytes(b"\xef\xbb\xbf" + text.replace("\n", "\r\n").encode())
-    (tmp_path / "other.j2").write_text("# größe\n", "utf-16")
+    (tmp_path / "other.j2").write_text("# größe\n", "utf-8-sig")
     written = Template(str(tmp_path / "t.j2"), {}).render(picture(), (), "")
     assert written == "# größe\nserver 10.0.0.1:5001;\n"
 
@@ -123,7 +123,7 @@ def test_a_template_from_windows_is_the_same(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("data", "problem"),
     [
-        (b"# gr\xf6\xdfe\n", "not UTF-8 at line 1"),
+        (b"# gr\xf6\xdfe\n", "expected uncompressed text in UTF-8, but line 1 is not"),
         (b"x" * (1 << 20) + b"y", "longer than 1 MiB"),
         (b"{% if a %}{% endif %}" * 1001, "2002 tags; expected at most 2000"),
     ],
