@@ -40,10 +40,6 @@ def find_setting_warnings(settings: Settings, *, is_typed: bool = True) -> Itera
     if overflow := find_overflow_warning(settings):
         yield overflow
     yield from find_misplaced_options(settings.log.sinks)
-    if settings.log.sinks:  # a plain node need not load the table
-        from gossip.common.config.log_endpoints import find_unsuitable_endpoints
-
-        yield from find_unsuitable_endpoints(settings.log)
 
 
 def find_omitted_edits(paths: Iterable[str]) -> Iterator[str]:

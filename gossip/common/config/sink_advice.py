@@ -66,11 +66,10 @@ def change_tls(sink: Sink, *, is_tls: bool) -> Sink:
     return change_scheme(sink, name_scheme(sink.format, sink.scheme.transport, is_tls=is_tls))
 
 
-def format_url(sink: Sink, added_query: str = "", *, given: Sink | None = None) -> str:
+def format_url(sink: Sink, *, given: Sink | None = None) -> str:
     """Return a collector's whole URL, followed by remarks on what had to be left out.
 
     A word always follows the URL, because a full stop or a semicolon would be copied with it.
-    `added_query` has further parameters for the collector. Unlike the sink's own, their values are shown.
     `given` is the configured sink, if a redirect has changed the path. The new segments are then shown.
     """
     host = f"[{sink.host}]" if ":" in sink.host else sink.host
@@ -82,8 +81,6 @@ def format_url(sink: Sink, added_query: str = "", *, given: Sink | None = None) 
         "http://"
     )
     url = f"{sink.kind}://{user}{location}"
-    if added_query:
-        url += ("&" if "?" in location else "?") + added_query
     if sink.options:
         url += sink.scheme.options_mark + "&".join(_format_given_option(*each) for each in sink.options)
     advice = f"{url} with your own value for each {_HIDDEN}" if _HIDDEN in url else f"{url} instead"

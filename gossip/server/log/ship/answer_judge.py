@@ -1,7 +1,7 @@
 """The judge of collectors' answers: what an HTTP response means for a batch. No I/O.
 
 Only a complete answer with a standard status of success acknowledges a batch, and only if its body is neither
-a web page nor an error. The hints come from `gossip/common/config/log_endpoints.py`.
+a web page nor an error. The hints come from `gossip/server/log/ship/http_hints.py`.
 """
 
 from __future__ import annotations
@@ -13,13 +13,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from gossip.common.config import log_endpoints
 from gossip.common.config.sink_advice import hide_path
 from gossip.common.config.sinks import Sink
 from gossip.core.redaction import redact_secrets
 from gossip.core.sink_schemes import OTLP_PATH, OTLP_PORT
 from gossip.core.text import printable
-from gossip.server.log.ship import otlp
+from gossip.server.log.ship import http_hints, otlp
 from gossip.server.log.ship.delivery import DeliveryError, Receipt
 from gossip.server.log.ship.rejection_counts import count_rejected, is_echo, reports_storage
 from gossip.server.net.outbound.http_messages import Response, parse_retry_after
@@ -40,7 +39,6 @@ class SentRequest(NamedTuple):
     sink: Sink
     credentials: Mapping[str, str]
     is_gzipped: bool
-    sends_single_events: bool  # always, not only while a refused batch is bisected
 
 
 def judge_answer(request: SentRequest, response: Response, now: float) -> Receipt | OSError:
@@ -85,20 +83,17 @@ def _judge_body(request: SentRequest, response: Response, body: Body) -> Receipt
     sink = request.sink
     if _is_web_page(response, body):
         page = _sanitize(request, describe_page(body.line)) or "web page"
-        hint = f"{log_endpoints.suggest_path(sink)}, and whether a proxy asks for credentials"
+        hint = f"{http_hints.suggest_path(sink)}, and whether a proxy asks for credentials"
         return OSError(errno.EPROTO, f"the answer is a {page}; {hint}")
     if rejected := count_rejected(body):
         return Receipt(rejected, _sanitize(request, body.line))
     if sink.format != "otlp" and _is_otlp_receiver(sink, response, body):
-        return OSError(errno.EPROTO, f"the collector ignores this format; {log_endpoints.suggest_otlp(sink)}")
+        return OSError(errno.EPROTO, f"the collector ignores this format; {http_hints.suggest_otlp(sink)}")
     # A wrong guess would stall the sink, so any sign of storage outweighs an error.
     if reports_storage(body.json) or not reports_error(body, is_lenient=True) or is_echo(body):
         return Receipt()
-    return DeliveryError(
-        f"{response.status}, but the answer is an error: {_sanitize(request, body.line)}",
-        status=response.status,
-        hint=log_endpoints.explain_unsuitable_endpoint(sink, sends_single_events=request.sends_single_events),
-    )
+    error = _sanitize(request, body.line)
+    return DeliveryError(f"{response.status}, but the answer is an error: {error}", status=response.status)
 
 
 def retry_after_s(response: Response, now: float) -> float:
@@ -122,19 +117,13 @@ def _explain_refusal(request: SentRequest, response: Response, body: Body, now: 
 
 def _find_hint(request: SentRequest, response: Response, body: Body) -> str:
     if 300 <= response.status < 400 and (location := response.headers.get("Location")):
-        hint = log_endpoints.suggest_location(request.sink, location)
+        hint = http_hints.suggest_location(request.sink, location)
         # The URL must stay usable, so keep what the sink's name shows anyway, such as a parameter's name.
         return _sanitize(request, hint, _LOCATION_HINT_MAX_CHARS, public=redact_secrets(request.sink.name))
     if response.status in (401, 403) and response.redirected_to:
         host = _sanitize(request, response.redirected_to)
         return f"credentials are not redirected to {host}: put that host in log.sinks"
-    return log_endpoints.suggest_remedy(
-        request.sink,
-        response.status,
-        body.line,
-        is_gzipped=request.is_gzipped,
-        sends_single_events=request.sends_single_events,
-    )
+    return http_hints.suggest_remedy(request.sink, response.status, body.line, is_gzipped=request.is_gzipped)
 
 
 def _is_otlp_receiver(sink: Sink, response: Response, body: Body) -> bool:
@@ -142,7 +131,10 @@ def _is_otlp_receiver(sink: Sink, response: Response, body: Body) -> bool:
     is_empty_reply = body.line == "{}" and not response.is_html
     if sink.path == OTLP_PATH and (sink.port == OTLP_PORT or is_empty_reply):
         return True
-    return sink.path.endswith(f"/otlp{OTLP_PATH}") or '"partialSuccess"' in body.line
+    return (
+        sink.path.endswith((f"otlp{OTLP_PATH}", f"opentelemetry{OTLP_PATH}"))
+        or '"partialSuccess"' in body.line
+    )
 
 
 def _sanitize(request: SentRequest, text: str, max_chars: int = _QUOTE_MAX_CHARS, public: str = "") -> str:

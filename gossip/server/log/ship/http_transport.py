@@ -14,13 +14,13 @@ from http import HTTPStatus
 from time import time
 from typing import Final
 
-from gossip.common.config.log_endpoints import suggest_protocol
 from gossip.common.config.sinks import Sink
 from gossip.common.util.text_file import read_text
 from gossip.core.text import describe_error
 from gossip.server.log.ship.answer_judge import SentRequest, judge_answer
 from gossip.server.log.ship.delivery import DeliveryError, DeliveryTimeoutError, Receipt, tls_options
 from gossip.server.log.ship.formats import describe_http_api
+from gossip.server.log.ship.http_hints import suggest_protocol
 from gossip.server.log.ship.tcp import wait_for_refusal
 from gossip.server.net.outbound.http_client import HttpClient
 from gossip.server.net.outbound.http_messages import (
@@ -47,9 +47,8 @@ class _Connected(Exception):
 class HttpTransport:
     """The SinkTransport for `http`, `https`, `loki+…` and `otlp+…` sinks."""
 
-    def __init__(self, sink: Sink, *, sends_single_events: bool = False) -> None:
+    def __init__(self, sink: Sink) -> None:
         self._sink = sink
-        self._sends_single_events = sends_single_events
         self._client = HttpClient(use_proxy=True, keep_alive=True, awaits_body=True)
         self._url = sink.http_url
         self._content_type = sink.option("type", describe_http_api(sink.format).content_type)
@@ -65,7 +64,7 @@ class HttpTransport:
         if response.status == HTTPStatus.UNSUPPORTED_MEDIA_TYPE and self._sends_gzip:
             self._sends_gzip = False
             response = self._post(body, credentials, timeout_s)
-        request = SentRequest(self._sink, credentials, self._sends_gzip, self._sends_single_events)
+        request = SentRequest(self._sink, credentials, self._sends_gzip)
         verdict = judge_answer(request, response, time())
         if isinstance(verdict, OSError):
             raise verdict

@@ -33,8 +33,7 @@ def create_shipper(
     """Return the shipper for a remote sink. `name` is the sink's display name, without secrets."""
     if sink.is_confirmed_stream:
         return StreamShipper(name, sink, spool, start, settings)
-    transport = create_transport(sink, sends_single_events=settings.batch_max_events == 1)
-    return Shipper(name, sink, spool, start, settings, transport)
+    return Shipper(name, sink, spool, start, settings, create_transport(sink))
 
 
 class _Unconfirmed(NamedTuple):

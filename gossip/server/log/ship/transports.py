@@ -36,16 +36,13 @@ _LOOK_UP_EVERY_S: Final = 30.0
 _TLS_REFUSAL_S: Final = 2.0  # how long a collector may take to refuse the client's certificate
 
 
-def create_transport(sink: Sink, *, sends_single_events: bool = False) -> SinkTransport:
-    """Return the transport for a remote sink. A TCP sink is treated as if it had `confirm=sent`.
-
-    `sends_single_events` says that no batch will be larger, which only affects the hints in errors.
-    """
+def create_transport(sink: Sink) -> SinkTransport:
+    """Return the transport for a remote sink. A TCP sink is treated as if it had `confirm=sent`."""
     transport = sink.scheme.transport
     assert transport != "local"
     match transport:
         case "http":
-            return HttpTransport(sink, sends_single_events=sends_single_events)
+            return HttpTransport(sink)
         case "relp":
             return RelpTransport(sink)
         case "unix":

@@ -14,6 +14,7 @@ from gossip.server.log.ship.delivery import explain_failure
 from gossip.server.log.ship.relp_transport import _protocol_hint
 from gossip.server.net.outbound.http_messages import Response
 from tests.support.log.collectors import with_sinks
+from tests.support.processes import ROOT
 
 SECRET = "0123abcd4567ef890123abcd4567ef89"
 OPTIONS = [
@@ -23,8 +24,7 @@ OPTIONS = [
     "{mark}level=warning&authorization=/etc/a%26b",
     "{mark}header=Api-Key:{secret}&header=Authorization:{secret}&",
 ]
-JSON_OPTIONS = [*OPTIONS, "#type=application/json&gzip=no", "?key={secret}", "?key={secret}#level=info"]
-OWN_SEGMENTS = ("a", "humio", "in", "ops", "org", "tag")
+OWN_SEGMENTS = ("a", "in")
 KEPT_OPTIONS = ("header", "level", "authorization")
 
 
@@ -61,56 +61,8 @@ def follow(url, advice):
 def refuse(url, status, body=b"", **headers):
     """Return the reason in `shipping_failed` after this answer."""
     sink = parse_sink(url)
-    request = SentRequest(sink, {}, is_gzipped=True, sends_single_events=False)
+    request = SentRequest(sink, {}, is_gzipped=True)
     return explain_failure(judge_answer(request, Response(status, "", headers, body), 0.0), sink)
-
-
-@pytest.mark.parametrize("options", JSON_OPTIONS)
-@pytest.mark.parametrize(
-    ("url", "wanted", "content_type"),
-    [
-        ("https://http-intake.logs.datadoghq.com/api/v2/logs", "https /api/v2/logs", "text/plain"),
-        (f"https://logs-01.loggly.com/inputs/{SECRET}/tag/a", f"https /bulk/{SECRET}/tag/a", "text/plain"),
-        ("https://logs.eu-west-1.amazonaws.com/ingest/json", "https /ingest/bulk", None),
-        ("https://h/humio/api/v1/ingest/json", "https /humio/api/v1/ingest/hec/raw", "text/plain"),
-        ("https://[::1]:8088/services/collector/event/", "https /services/collector/raw", None),
-        ("http://h:9428/insert/elasticsearch/_bulk", "http /insert/jsonline", None),
-        ("http://h:5080/api/org/ops/_json", "http /api/org/ops/_multi", None),
-        ("http://h:5080/api/org/_bulk", "http /api/org/gossipd/_multi", None),
-        ("https://logs.collector.eu-01.cloud.solarwinds.com/v1/logs", "https /v1/logs/bulk", None),
-        ("https://api.honeycomb.io/1/batch/ops", "otlp+https /v1/logs", ""),
-        ("https://ingress.coralogix.com/logs/v1/bulk", "otlp+https /v1/logs", "application/x-protobuf"),
-        ("http://h:5341/ingest/clef", "otlp+http /ingest/otlp/v1/logs", "application/x-protobuf"),
-        ("http://h:3100/loki/api/v1/push", "loki+http /loki/api/v1/push", ""),
-        ("http://h:4318", "otlp+http /v1/logs", ""),
-        (f"https://h/{SECRET}/otlp/v1/logs", f"otlp+https /{SECRET}/otlp/v1/logs", ""),
-    ],
-)
-def test_following_a_warning_leads_to_the_endpoint_that_works(url, wanted, content_type, options):
-    url = add_options(url, options)
-    (warning,) = warn(url)
-    new_url = follow(url, warning)
-    old, new = parse_sink(url), parse_sink(new_url)
-    assert f"{new.kind} {new.path}" == wanted
-    assert (new.host, new.port) == (old.host, old.port)
-    assert new.option("type") == (old.option("type") if content_type is None else content_type)
-    assert ("?key=" in new.target) == ("?key=" in old.target and new.format == "json")
-    assert ("the query cannot be kept" in warning) == ("?key=" in old.target and new.format != "json")
-    assert warn(new_url) == []
-    assert follow(url, refuse(url, 400)) == new_url
-
-
-@pytest.mark.parametrize(
-    ("query", "wanted"),
-    [
-        ("", "?sourcetype=_json"),
-        ("?index=a", "?index=…&sourcetype=_json"),
-        ("?sourcetype=a", "?sourcetype=…"),
-    ],
-)
-def test_the_collectors_parameters_are_merged(query, wanted):
-    (warning,) = warn(f"https://h/services/collector{query}")
-    assert f"https://h/services/collector/raw{wanted}" in warning.split()
 
 
 @pytest.mark.parametrize("options", OPTIONS)
@@ -140,6 +92,8 @@ def test_following_a_hint_sets_the_option(url, status, body, option, value, opti
     [
         ("http://h/in", (400, b"sent to HTTPS port"), "https://h:80/in"),
         ("http://h/v1/logs", (200, b"{}"), "otlp+http://h:80/v1/logs"),
+        ("http://h/opentelemetry/v1/logs", (200, b""), "otlp+http://h:80/opentelemetry/v1/logs"),
+        ("http://h/loki/api/v1/push", (400, b""), "loki+http://h:80/loki/api/v1/push"),
         ("http://h:4318/in", (415, b""), "otlp+http://h:4318/v1/logs"),
         ("otlp+https://h/loki/api/v1/push", (400, b""), "loki+https://h:443/loki/api/v1/push"),
     ],
@@ -185,7 +139,7 @@ def test_a_key_is_removed_from_the_target_of_a_redirect():
     assert "fennel" not in refuse("http://h/in?key=fennel0123", 302, Location="/login/fennel0123")
 
 
-@pytest.mark.parametrize("url", ["http://h:5341/api/events/raw?clef&apiKey=a", "http://h:4318/in?apiKey=a"])
+@pytest.mark.parametrize("url", ["http://h/loki/api/v1/push?apiKey=a", "http://h:4318/in?apiKey=a"])
 def test_a_key_in_a_query_that_cannot_be_kept_moves_to_a_header(url):
     advice = refuse(url, 400)
     (option,) = re.findall(r"the query cannot be kept, so append (\S+)", advice)
@@ -213,11 +167,6 @@ def test_a_redirect_to_a_port_without_tls_is_not_blamed_on_the_sink():
     assert "unless a redirect" in explain_failure(error, parse_sink("https://h/in"))
 
 
-def test_new_relics_remedy_mentions_the_other_options():
-    (warning,) = warn("https://log-api.newrelic.com/log/v1#level=warning")
-    assert "the sink's other options" in warning
-
-
 def test_a_refused_key_is_not_called_missing():
     reason = refuse(f"http://h/#header=Api-Key:{SECRET}", 401)
     assert "the key in the option header" in reason and "to send some" not in reason
@@ -228,8 +177,6 @@ def test_a_refused_key_is_not_called_missing():
     [
         ("http://h:4318#level=info", 400),
         ("http://h:4318?a=b", 400),
-        ("http://h/gelf", 400),
-        ("https://log-api.newrelic.com/log/v1", 400),
         ("otlp+http://h", 404),
         ("http://g/", 301),
         ("http://h/", 301),
@@ -262,8 +209,8 @@ def test_no_second_source_of_credentials_is_suggested(url):
 
 @pytest.mark.parametrize("url", ["http://me:fennel@h:4318", "http://h:4318#authorization=Bearer fennel"])
 def test_a_password_or_a_pasted_token_is_not_shown(url):
-    (warning,) = warn(url)
-    assert "fennel" not in warning and warning.endswith("with your own value for each …")
+    reason = refuse(url, 400)
+    assert "fennel" not in reason and reason.endswith("with your own value for each …")
 
 
 def test_splunks_wrong_index_is_not_blamed_on_the_format():
@@ -291,7 +238,18 @@ def test_no_answer_or_advice_shows_the_users_path(token):
         refuse(url, 404, f"invalid: cannot POST /in/{token}".encode()),
         refuse(url, 301, Location=f"https://h/in/{token}"),
         refuse(url, 302, Location=f"https://sso/login/in/{token}"),
-        *warn(f"{url}/loki/api/v1/push"),
+        refuse(f"{url}/loki/api/v1/push", 400),
     ]
     assert "Zq7" not in str(texts)
     assert "invalid" in texts[0] and "loki+http://h/…/…/loki/api/v1/push" in texts[3]
+
+
+def test_the_manuals_urls_are_valid():
+    urls = re.findall(r"(?m)^\|[^|]+\| `([\w+]+://[^`]+)`", (ROOT / "docs" / "LOGGING.md").read_text("utf-8"))
+    assert len(urls) > 20
+    assert [warning for url in urls for warning in warn(url.replace("PORT", "1"))] == []
+
+
+def test_the_error_for_a_space_names_its_escape():
+    with pytest.raises(ValueError, match="%20"):
+        parse_sink("http://h:8123/?query=INSERT INTO logs FORMAT JSONEachRow")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import json
 import re
 from contextlib import closing, suppress
@@ -9,6 +10,8 @@ from socket import SHUT_WR
 
 import pytest
 
+from gossip.common.config.sinks import parse_sink
+from gossip.server.log.ship.formats import encode_batch
 from gossip.server.log.ship.rejection_counts import count_rejected
 from gossip.server.net.outbound.http_messages import Response
 from gossip.server.net.outbound.response_body import Body, decode_body, reports_error
@@ -211,7 +214,6 @@ def test_an_echo_of_an_event_is_no_verdict(connect, form):
     [
         ("Splunk", "/services/collector/raw", Reply(200, b'{"text":"Success","code":0}')),
         ("Graylog", "/raw", Reply(202)),
-        ("Better Stack", "/", Reply(202)),
         ("Axiom", "/v1/ingest/DATASET", Reply(200, b'{"ingested":3,"failed":0,"failures":[],"walLength":3}')),
         ("Vector", "/gossipd", Reply(200)),
         ("Logstash", "/", Reply(200, b"ok")),
@@ -220,7 +222,7 @@ def test_an_echo_of_an_event_is_no_verdict(connect, form):
 def test_the_manuals_url_delivers_to_a_stand_in(connect, collector_name, path, reply, tmp_path):
     """Each stand-in has the path and the answer that its maker documents."""
     page = (ROOT / "docs" / "LOGGING.md").read_text("utf-8")
-    (rest,) = re.findall(rf"(?m)^\| \[?{collector_name}[^|]*† \| `https?://HOST[:\w]*(/[^`]*)`", page)
+    (rest,) = re.findall(rf"(?m)^\| \[?{collector_name}[^|]* \| `https?://HOST[:\w]*(/[^`]*)`", page)
     (tmp_path / "token").write_text("Bearer t")
 
     def answer(request):
@@ -235,6 +237,15 @@ def test_the_manuals_url_delivers_to_a_stand_in(connect, collector_name, path, r
     assert event_numbers(b"".join(each.body for each in collector.requests).splitlines()) == [0, 1, 2]
 
 
+def test_the_manuals_url_for_better_stack_gives_each_event_its_own_time():
+    """Its endpoint for JSON lines dates a backlog by its arrival, because events have no field `dt`."""
+    page = (ROOT / "docs" / "LOGGING.md").read_text("utf-8")
+    (url,) = re.findall(r"(?m)^\| Better Stack \| `([^`]*)`", page)
+    line = b'{"ts":"2026-01-01T00:00:00.000000Z","level":"info","event":"x"}\n'
+    (payload,) = encode_batch(parse_sink(url), "host", [line])
+    assert b'"timeUnixNano":"1767225600000000000"' in gzip.decompress(payload)
+
+
 def test_a_token_is_removed_from_the_answer(connect):
     reply = Reply(200, rb'{"error": "unknown key fennel\/anise"}')
     _, log = connect(reply, "http://{}/in#header=Authorization:Bearer fennel/anise")
@@ -243,18 +254,9 @@ def test_a_token_is_removed_from_the_answer(connect):
     assert "unknown key …" in log.reports_named("shipping_failed")[0]["reason"]
 
 
-def test_a_400_from_a_known_endpoint_names_the_one_that_works(connect):
-    collector, log = connect(Reply(400, b"No data"), "http://{}/services/collector?sourcetype=_json")
+def test_a_400_for_json_lines_points_to_the_manuals_urls(connect):
+    _, log = connect(Reply(400, b"No data"), "http://{}/services/collector?sourcetype=_json")
     log.emit_numbered(1)
     wait_until(lambda: log.reports, "the failure")
     reason = log.reports_named("shipping_failed")[0]["reason"]
-    assert f"use http://{collector.address}/services/collector/raw?sourcetype=" in reason
-    assert "gzip" not in reason
-
-
-@pytest.mark.parametrize(("batch_max_events", "hint"), [(1, "#type=application/json"), (2, "/hec/raw")])
-def test_an_endpoint_for_single_events_is_only_blamed_for_batches(connect, batch_max_events, hint):
-    _, log = connect(Reply(400), "http://{}/api/v1/ingest/json", batch_max_events=batch_max_events)
-    log.emit_numbered(1)
-    wait_until(lambda: log.reports, "the failure")
-    assert hint in log.reports_named("shipping_failed")[0]["reason"]
+    assert "LOGGING.md" in reason

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 from gevent import ssl
 
-from gossip.common.config import log_endpoints
 from gossip.common.config.loader import ConfigError, load_settings
 from gossip.common.config.sinks import parse_sink, sink_display_name
 from gossip.core.redaction import format_setting, redact_secrets
+from gossip.server.log.ship import http_hints
 from gossip.server.log.ship.delivery import explain_failure
 from gossip.server.log.ship.formats import encode_batch
 from gossip.server.log.ship.transports import create_transport
@@ -218,7 +218,7 @@ def test_a_port_of_another_protocol_gets_a_hint(monkeypatch: pytest.MonkeyPatch)
     with scripted_servers() as start:
         url = "otlp+" + start("\0\0\0\4\0\0\0\0\0")  # HTTP/2's first frame
         assert "not HTTP; if the port expects TLS, use otlp+https://" in deliver(url)
-        monkeypatch.setattr(log_endpoints, "_GRPC_PORT", parse_sink(url).port)
+        monkeypatch.setattr(http_hints, "_GRPC_PORT", parse_sink(url).port)
         assert deliver(url).endswith("OTLP over HTTP uses port 4318")
 
 
