@@ -23,6 +23,7 @@ from msgspec import Struct
 from gossip.common.config.urls import parse_url
 from gossip.common.util.disk import DiskHungError, call_disk
 from gossip.common.util.formatting import abbreviate, format_choices, format_value
+from gossip.common.util.journal import is_journal
 from gossip.core.redaction import redact_command_or_url, redact_secrets
 from gossip.core.settings import LEVELS, LogSettings
 from gossip.core.sink_schemes import COLLECTOR_SCHEMES, SCHEMES, TLS_OPTIONS, SinkFormat, SinkScheme
@@ -168,6 +169,10 @@ def list_sinks(log: LogSettings) -> list[tuple[str, Sink]]:
     sinks = [("log.sinks", parse_sink(text)) for text in log.sinks]
     if log.file:
         sinks.insert(0, ("log.file", Sink("stdout") if log.file == "-" else Sink("file", target=log.file)))
+    elif sinks and all(sink.host for _, sink in sinks) and is_journal(1):
+        # Collectors add to the journal. Otherwise the host would have no log just when it cannot reach them.
+        # Other kinds of standard output may have no reader, or no limit to their size.
+        sinks.insert(0, ("log.file", Sink("stdout")))
     return sinks
 
 

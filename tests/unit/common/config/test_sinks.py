@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 from pathlib import Path
 
@@ -10,8 +11,9 @@ import pytest
 
 from gossip.common.config.lint import find_setting_warnings
 from gossip.common.config.loader import load_settings
-from gossip.common.config.sinks import Sink, parse_sink, sink_display_name
+from gossip.common.config.sinks import Sink, list_sinks, parse_sink, sink_display_name
 from gossip.common.util.formatting import format_value
+from gossip.core.settings import LogSettings
 from gossip.server.log.ship.spool import offset_path
 from tests.support.config_helpers import error_of
 from tests.support.processes import ROOT
@@ -227,3 +229,24 @@ def test_no_sample_promises_more_than_its_collector_keeps() -> None:
     assert "disk is full" in (SAMPLES / "rsyslog.conf").read_text("utf-8")
     for sample in SAMPLES.iterdir():
         assert not re.search(r"log\.sinks.*(nothing is lost|no loss|lossless)", sample.read_text("utf-8"))
+
+
+@pytest.mark.parametrize(
+    ("log", "kinds"),
+    [
+        (LogSettings(sinks=("relp://h:1", "http://h/")), ["stdout", "relp", "http"]),
+        (LogSettings(sinks=("relp://h:1", "stdout?level=error")), ["relp", "stdout"]),
+        (LogSettings(sinks=("relp://h:1", "file:a")), ["relp", "file"]),
+        (LogSettings(sinks=("relp://h:1",), file="/dev/null"), ["file", "relp"]),
+        (LogSettings(sinks=("syslog+unix:///dev/log",)), ["syslog+unix"]),
+    ],
+)
+def test_the_journal_continues_beside_collectors_alone(log, kinds, monkeypatch):
+    output = os.fstat(1)
+    monkeypatch.setenv("JOURNAL_STREAM", f"{output.st_dev}:{output.st_ino}")
+    assert [sink.kind for _, sink in list_sinks(log)] == kinds
+
+
+def test_collectors_replace_any_other_default_output(monkeypatch):
+    monkeypatch.delenv("JOURNAL_STREAM", raising=False)
+    assert [sink.kind for _, sink in list_sinks(LogSettings(sinks=("relp://h:1",)))] == ["relp"]
