@@ -142,7 +142,7 @@ def test_an_installed_wheel_needs_no_clone(tmp_path: Path) -> None:
     assert run(gossipd, "--version") == f"gossipd {full_version()}\n"
     assert run(gossipd, "settings", "dns.domain").endswith('domain = "gossip"\n')
     assert run(gossipd, "files", "nginx") == (ROOT / "config" / "templates" / "nginx.j2").read_text()
-    assert run(gossipd, "files", "TLS.md") == (ROOT / "docs" / "SECURITY.md").read_text()
+    assert run(gossipd, "files", "SECURITY.md") == (ROOT / "docs" / "SECURITY.md").read_text()
     assert run(gossipd, "files", "PROTOCOL") == (ROOT / "docs" / "internals" / "PROTOCOL.md").read_text()
     assert f" {installed}/gossipd.py --no-shell " in run(gossipd, "files", "gossipd.service")
     for text in (run(gossipd, "--help"), run(gossipd, "follow", "--help"), run(gossipd, "settings")):

@@ -100,7 +100,7 @@ def parse_fallback_check(text: str, instance: Address = _ANY_INSTANCE) -> CheckS
         raise ValueError(f"{_FALLBACK_EXPECTED}; a program belongs under [checks] on the host itself")
     found = _FALLBACK_URL.fullmatch(text)
     before, port, after = found.groups("") if found else ("", "", "")
-    # Beside `{address}`, a `{host}` is ordinary text, as in 0.14.0.
+    # Beside `{address}`, a `{host}` is ordinary text.
     if found is None or "{address}" in before + after or (port and "{host}" in before + after):
         raise ValueError(
             f"{_FALLBACK_EXPECTED}; write {{address}} once, in place of the host and port, "

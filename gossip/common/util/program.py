@@ -36,23 +36,6 @@ FROM_PYTHON_OPTION: Final = "--from-python"  # passes settings from a Python pro
 _MANUAL_TEXT_SUFFIXES: Final = (".md", ".py", ".json")
 # What a link has around the name of a bundled file: the directories of a clone, and an anchor.
 _LINK_AFFIXES: Final = re.compile(r"^(?:\.\.?/)*(?:docs/|config/)?|#.*")
-# Former names of manual pages, which `gossipd files` still accepts, and their current names.
-_RENAMED_PAGES: Final = {
-    "LABORATORY": "SIMULATION",
-    "OPERATIONS": "DEPLOYMENT",
-    "PAGE": "WEB",
-    "RUNNING": "CONFIGURATION",
-    "SECRET": "SECURITY",
-    "SITES": "DEPLOYMENT",
-    "TERMS": "GLOSSARY",
-    "TLS": "SECURITY",
-    "TUTORIAL-2": "NGINX",
-    "measured/churn": "MEASUREMENTS",
-    "measured/hosts": "MEASUREMENTS",
-    "measured/methods": "PERFORMANCE",
-    "measured/outages": "MEASUREMENTS",
-    "measured/protocol": "MEASUREMENTS",
-}
 
 
 @cache
@@ -117,11 +100,10 @@ def list_bundled_files() -> dict[str, Path]:
 def read_bundled_file(name: str) -> str:
     """Return the text of a bundled file. The systemd unit is returned with this installation's paths.
 
-    `name` is the end of the file's path, with or without the suffix, a link to the file, or a page's former
-    name. Of several matches, the least deeply nested wins. Raises ValueError unless that leaves one file.
+    `name` is the end of the file's path, with or without the suffix, or a link to the file. Of several
+    matches, the least deeply nested wins. Raises ValueError unless that leaves one file.
     """
     wanted = _LINK_AFFIXES.sub("", name)
-    wanted = _RENAMED_PAGES.get(wanted.removeprefix("internals/").removesuffix(".md"), wanted)
     files = list_bundled_files()
     matches = [
         full

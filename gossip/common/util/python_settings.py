@@ -1,8 +1,8 @@
 """How a node receives the settings of the Python program that started it.
 
 The library writes them as JSON to an anonymous file, and passes `--from-python=fd:N`. An argument would be
-limited to 128 KiB, and every user could read its webhook URLs in `ps`. The option still takes the JSON
-itself, because a program that imported version 0.11.0 may start a node after an upgrade.
+limited to 128 KiB, and every user could read its webhook URLs in `ps`. The option also takes the JSON
+itself, as `inline_settings` writes it.
 """
 
 from __future__ import annotations

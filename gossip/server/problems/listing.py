@@ -233,7 +233,7 @@ def _describe_outage(outage: Outage, own: MemberView, own_reasons: Mapping[str, 
             f"; the fallback check of {names} was given up, so only a node's return brings its host back"
         )
     if any(view.blacklisted == CONTRADICTS_CERTIFICATE for view in outage.hosts):
-        remedy = "treat the host as compromised, unless it runs 0.8.0 or older with settings that need fixing"
+        remedy = "treat the host as compromised"
     subject = outage.check or outage_text.format_affected(outage)
     return Problem(kind, "error", subject, summary, "", remedy, since=int(outage.since), reason=reason)
 

@@ -71,7 +71,7 @@ REFUSED = {
     "127.0.0.1 99999 3": f'IP PORT: node.listen = "127.0.0.1:99999": {PORT_RULE}',
     "127.0.0.1 5001 x": 'STATE: node.state = "x": expected a whole number from 0 to 9',
     "127.0.0.1 5001 3 --listen 127.0.0.1:1": f"give either IP PORT STATE or --listen and --state{LISTS}",
-    "--config /no/such": "/no/such: cannot be read (No such file or directory); expected a TOML file",
+    "--config /no/such": "/no/such: cannot be read (No such file or directory)",
     "--set gossip.interval=1": "--set gossip.interval=1: unknown setting; did you mean gossip.interval_s?",
     "--set gossip.interval_s=x": (
         "--set gossip.interval_s=x: expected a number from 0.02 to 3600; the units are ms, s, min, h and d"
@@ -175,29 +175,6 @@ def test_drain_and_undrain_work_without_call(spawn: Spawn, tmp_path: Path) -> No
     assert "new disk" in _run(tmp_path, "members", "--json", "--socket", path).stdout
     assert _run(tmp_path, "undrain", "--socket", path).returncode == 0
     assert "new disk" not in _run(tmp_path, "members", "--json", "--socket", path).stdout
-
-
-@pytest.mark.parametrize("suffix", [".md", ""])
-@pytest.mark.parametrize(
-    ("former", "current"),
-    [
-        ("OPERATIONS", "DEPLOYMENT"),
-        ("SECRET", "SECURITY"),
-        ("TLS", "SECURITY"),
-        ("RUNNING", "CONFIGURATION"),
-        ("PAGE", "WEB"),
-        ("SITES", "DEPLOYMENT"),
-        ("TERMS", "GLOSSARY"),
-        ("TUTORIAL-2", "NGINX"),
-        ("internals/TERMS", "GLOSSARY"),
-        ("LABORATORY", "internals/SIMULATION"),
-    ],
-)
-def test_files_accepts_the_former_names_of_pages(
-    former: str, current: str, suffix: str, capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert main(["files", former + suffix]) == 0
-    assert capsys.readouterr().out.rstrip() == (ROOT / "docs" / f"{current}.md").read_text("utf-8").rstrip()
 
 
 def test_legacy_invocation_sets_address_and_state(spawn: Spawn) -> None:

@@ -25,12 +25,9 @@ from gossip.common.util.program import ROOT, adapt_references, list_bundled_file
         ),
         ("docs/WEB.md", "docs/WEB.md"),
         ("../WEB.md", "docs/WEB.md"),
-        ("docs/TLS.md", "docs/SECURITY.md"),
         ("examples/cache.py", "docs/examples/cache.py"),
         ("../config/events.schema.json", "config/events.schema.json"),
         ("hosts", "config/templates/hosts.j2"),
-        ("measured/hosts.md", "docs/internals/MEASUREMENTS.md"),
-        ("docs/internals/measured/methods.md", "docs/PERFORMANCE.md"),
     ],
 )
 def test_a_file_is_found_by_its_name_or_by_a_link(name: str, path: str) -> None:
