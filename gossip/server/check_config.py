@@ -41,11 +41,11 @@ _ANY_ADDRESS = Address("127.0.0.1", DEFAULT_PORT)
 
 
 def check_settings(
-    settings: Settings, file: ConfigPaths = None, loaded: LoadedConfig | None = None
+    settings: Settings, paths: ConfigPaths = None, loaded: LoadedConfig | None = None
 ) -> list[str]:
     """Check that the files, directories and programs in `settings` are usable; return the report's lines.
 
-    The report lists non-default settings, with their origins in `loaded`, and security warnings. `file` names
+    The report lists non-default settings, with their origins in `loaded`, and security warnings. `paths` name
     the settings files, whose permissions are checked. Raises ConfigError, with all faults, if the start, a
     hook, a health check, a sink or an alert program would fail.
     """
@@ -56,7 +56,7 @@ def check_settings(
     if faults := _list_faults(settings, awaited_keys, tls_events.append):
         raise ConfigError(*faults)
     headline = "OK: a node that has no address yet" if is_waiting else f"OK: a node known as {own}"
-    problems = find_security_problems(settings, find_exposed_keys(settings, file), tls_events)
+    problems = find_security_problems(settings, find_exposed_keys(settings, paths), tls_events)
     return [headline, *_describe_values(settings, loaded), *(f"warning: {each}" for each in problems)]
 
 

@@ -16,7 +16,7 @@ import pytest
 
 import gossip.server.commands  # noqa: F401  registers the commands
 from gossip.cli.main import _normalize_argv, main
-from gossip.common.config.loader import load_reloadable_settings
+from gossip.common.config.loader import ConfigSource
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.usage.subcommands import SUBCOMMANDS
 from gossip.server.commands import registry
@@ -115,7 +115,7 @@ def test_every_command_is_accepted(page: Path, monkeypatch: pytest.MonkeyPatch) 
         with pytest.raises(Parsed):
             main(words)
         given = [after for word, after in pairwise(words) if word == "--set"]
-        load_reloadable_settings(None, given, {})
+        ConfigSource(None, given, {})
 
 
 def part(page: str, heading: str) -> str:

@@ -26,7 +26,7 @@ MODULES = {
     "gossip.common.addressing": ANY_MODULE,
     "gossip.common.config": """
         checks data_dir errors files hooks hostnames lint lists loader receivers secret_file
-        setting_types shell_operators sinks urls variables
+        setting_types shell_operators sinks suggestions urls variables
     """,
     "gossip.common.control": "credentials sockets",
     "gossip.common.presentation": """
@@ -35,7 +35,7 @@ MODULES = {
     """,
     "gossip.common.usage": "arguments command_names selector subcommands",
     "gossip.common.util": """
-        atomic_file compression disk exhaustion folding formatting journal lifeline manifest
+        atomic_file disk exhaustion folding formatting journal lifeline manifest
         password_redaction paths program python_settings slices standard_ssl system tables terminal
         termination text_file toml_file typos
     """,

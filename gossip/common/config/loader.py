@@ -6,6 +6,8 @@ A setting is identified by its key, `section.name`.
 Every value is validated, even if a later source overrides it, so that a ConfigError names the right source in
 that source's own syntax. Rules that involve several settings are checked last. Loading continues after an
 error, so that one run reports them all.
+
+`paths` are what `--config` names, and may include directories. Each `file` is one of the files found there.
 """
 
 from __future__ import annotations
@@ -49,6 +51,7 @@ from gossip.common.config.setting_types import (
     setting_types_of,
 )
 from gossip.common.config.sinks import file_identity, has_file_sink, needs_spool, sink_identity
+from gossip.common.config.suggestions import SYNONYMS, suggest_keys
 from gossip.common.config.variables import (
     ACCESS_LISTS,
     Expansion,
@@ -95,15 +98,6 @@ _CREDENTIAL = "cluster.secret"
 _URL_LISTS: Final = ("log.sinks", "notify.urls")
 # Validation does not split these settings at commas, so `_split_string` does when a file gives one string.
 _SPLIT_IN_FILES: Final = (_SECRET, "log.sinks", "log.fields")
-# Settings of earlier versions, and the error message for each.
-_REMOVED_SETTINGS: Final[Mapping[str, str]] = {
-    "reply": "no longer supported; remove it",
-    "gossip.pokes": "no longer supported; remove it",
-    "attention.suspicion_rounds": "no longer supported; remove it and see [suspicion]",
-    "listener.linger_s": "no longer supported; remove it",
-    "listener.linger_max_bytes": "no longer supported; remove it",
-    "streams.read_max_bytes_s": "renamed to streams.read_bytes_a_second",
-}
 # In each pair, the first setting must not exceed the second.
 _ORDERED_PAIRS: Final = (
     ("pull.quiet_s", "pull.pull_timeout_s"),
@@ -222,12 +216,12 @@ def is_default_file_edited() -> bool:
 
 
 def load_settings(
-    file: ConfigPaths = None,
+    paths: ConfigPaths = None,
     sets: Sequence[str] = (),
     options: Mapping[str, tuple[str, object]] = _NO_OPTIONS,
 ) -> Settings:
     """Return only the settings of `load_config`. Raises ConfigError."""
-    return load_config(file, sets, options).settings
+    return load_config(paths, sets, options).settings
 
 
 def load_config(
@@ -454,17 +448,6 @@ class ConfigSource:
         return self._addresses.get(rule) or rule.find_addresses(seeds, warn)
 
 
-def load_reloadable_settings(
-    paths: ConfigPaths,
-    sets: Sequence[str],
-    options: Mapping[str, tuple[str, object]],
-    choose_addresses: AddressChooser | None = None,
-) -> tuple[Settings, ConfigSource]:
-    """Return the settings, and the source that loads them again. Raises ConfigError."""
-    source = ConfigSource(paths, sets, options, choose_addresses)
-    return source.loaded.settings, source
-
-
 def parse_setting(text: str) -> tuple[str, object]:
     """Parse `section.name=value` into `(key, value)`. Raises ConfigError.
 
@@ -687,7 +670,7 @@ def _absolute_path(path: str) -> str:
 
 
 def _add_files(merged: _MergedValues, paths: Sequence[str], earlier: LoadedConfig | None) -> set[str]:
-    """Add the files that `paths` name. Return those that set nothing.
+    """Add the files that `paths` name. Return those that set nothing. A reload has an `earlier` result.
 
     Raises ConfigError if the files cannot be listed; `merged` collects all other errors.
     """
@@ -703,7 +686,12 @@ def _add_files(merged: _MergedValues, paths: Sequence[str], earlier: LoadedConfi
     for file in files:
         origin = printable(file) or '""'
         try:
-            options = flatten_tables(_read_file(file, earlier), origin)
+            if earlier is not None and is_special_file(file):
+                # A pipe is empty by now, and waiting for it would block the node.
+                raise UnreadableError("cannot be read again; expected a regular file")
+            # After a failed save, a reload would replace settings such as `gossip.allow` by their defaults.
+            may_be_empty = earlier is None or _absolute_path(file) in earlier.blank_files
+            options = flatten_tables(read_toml(file, VerbatimFloat, may_be_empty=may_be_empty), origin)
             if len(options) > _FILE_SETTINGS_MAX:
                 expected = f"expected at most {_FILE_SETTINGS_MAX:,} settings, tags and checks"
                 raise UnreadableError(f"{expected}, not {len(options):,}")
@@ -715,19 +703,6 @@ def _add_files(merged: _MergedValues, paths: Sequence[str], earlier: LoadedConfi
             blank_files.add(_absolute_path(file))
         _add_file_values(merged, options, os.environ)
     return blank_files
-
-
-def _read_file(file: str, earlier: LoadedConfig | None) -> Mapping[str, object]:
-    """Return the tables of a settings file. Raises UnreadableError.
-
-    A reload, which has an `earlier` result, rejects a file that is not a regular one. It also rejects an
-    empty file, which a failed save may have left, unless that file set nothing before.
-    """
-    if earlier is not None and is_special_file(file):
-        # A pipe is empty by now, and waiting for it would block the node.
-        raise UnreadableError("cannot be read again; expected a regular file")
-    may_be_empty = earlier is None or _absolute_path(file) in earlier.blank_files
-    return read_toml(file, VerbatimFloat, may_be_empty=may_be_empty)
 
 
 def _add_file_values(
@@ -902,8 +877,6 @@ def _require_setting_type(key: str, where: str) -> SettingType:
     if setting is not None:
         return setting
     section = key.partition(".")[0]
-    if removed := _REMOVED_SETTINGS.get(key) or _REMOVED_SETTINGS.get(section):
-        raise ConfigError(f"{where}: {removed}")
     unknown = "unknown setting" if section in _SECTIONS else "unknown section"
     raise ConfigError(f"{where}: {unknown}; {_suggestion(key)}")
 
@@ -922,12 +895,11 @@ def _suggestion(key: str) -> str:
     section, _, name = key.partition(".") if "." in key else ("", "", key)
     if section in OPEN_TABLES:
         return f"expected the name of a {section[:-1]}, such as {_OPEN_TABLE_EXAMPLES[section]}"
-    close = find_keys_named(name)
     own = find_similar(name, _SECTIONS, cutoff=0.85 if section else 0.6)
-    if own and not close:
+    if own and not (find_keys_named(name) or name in SYNONYMS):
         such = f", with names such as {_OPEN_TABLE_EXAMPLES[own]}" if own in OPEN_TABLES else ""
         return f"expected a section of its own, [{own}]{such}" if section else did_you_mean(f"[{own}]")
-    if hint := did_you_mean(" or ".join(close) or find_similar(key, SETTINGS, cutoff=0.75)):
+    if hint := did_you_mean(suggest_keys(key, SETTINGS)):
         return hint
     names = [known.partition(".")[2] for known in SETTINGS if known.startswith(f"{section}.")]
     return f"expected one of {', '.join(names or _SECTIONS)}"

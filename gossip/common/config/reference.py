@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from gossip.common.config.suggestions import suggest_keys
 from gossip.common.util.formatting import abbreviate
 from gossip.common.util.typos import did_you_mean, find_similar
 
@@ -56,6 +57,7 @@ def find_excerpt(wanted: str) -> str:
             parts[name] = f"{parts[name]}\n{one}" if name in parts else one  # as `listen`
     if wanted in parts:
         return parts[wanted]
-    names = ", ".join(section.name for section in parse_sections())
-    hint = did_you_mean(find_similar(wanted, parts), f"expected one of {names}")
+    sections = [section.name for section in parse_sections()]
+    close = suggest_keys(wanted, [key for key in parts if "." in key]) or find_similar(wanted, sections)
+    hint = did_you_mean(close, f"expected one of {', '.join(sections)}")
     raise ValueError(f"no such section or setting: {abbreviate(wanted)}; {hint}")

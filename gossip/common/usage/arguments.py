@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Container, Iterable, Sequence
 from itertools import takewhile
 from typing import Any, NoReturn
 
+from gossip.common.config.suggestions import SYNONYMS
 from gossip.common.util import terminal
 from gossip.common.util.program import adapt_commands, adapt_references
 from gossip.common.util.typos import did_you_mean, find_similar
@@ -19,12 +20,9 @@ from gossip.core.text import printable
 _VALUE_MAX = 80
 _REPEATED_METAVAR = re.compile(r"^(  -\w) (\S+)(, --[\w-]+ \2)", re.MULTILINE)  # `-c FILE, --config FILE`
 _OPTION_SYNONYMS = {  # similar programs' names for our options
-    **dict.fromkeys(("addr", "address", "bind", "bind_addr", "host", "port"), "--listen"),
-    **dict.fromkeys(("bootstrap", "peer", "peers", "retry_join", "seed", "seeds"), "--join"),
-    **dict.fromkeys(("hostname", "node", "node_name"), "--name"),
+    **{theirs: f"--{ours}" for theirs, ours in SYNONYMS.items()},
     **dict.fromkeys(("label", "labels"), "--tag"),
     **dict.fromkeys(("daemon", "detach", "quiet"), "--no-shell"),
-    **dict.fromkeys(("encrypt", "password"), "--secret"),
 }
 _DASHES = "-\u2010\u2011\u2012\u2013\u2014\u2015\u2212"
 _OPTION = re.compile(rf"[{_DASHES}]+[A-Za-z][\w.-]*(?:=.*)?", re.DOTALL)

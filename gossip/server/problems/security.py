@@ -62,13 +62,13 @@ def is_open_to_all(settings: Settings) -> bool:
     return not (is_restricted or advertised_address(settings).is_loopback)
 
 
-def find_exposed_keys(settings: Settings, file: ConfigPaths = None) -> Iterator[KeyExposed]:
+def find_exposed_keys(settings: Settings, paths: ConfigPaths = None) -> Iterator[KeyExposed]:
     """Yield an event for each key or secret file that every local user can read.
 
     A settings file counts too if a URL or command in it contains a credential. Keys in `node.data_dir`
     are always private and are not checked.
     """
-    for setting, name in (*_key_files(settings), *_settings_files_with_secrets(file)):
+    for setting, name in (*_key_files(settings), *_settings_files_with_secrets(paths)):
         with suppress(OSError, ValueError):  # unreadable files are reported where they are used
             # A symlink's own directory protects nothing.
             path = Path(call_disk(name, partial(os.path.realpath, expand_path(name))))

@@ -70,12 +70,6 @@ def file(tmp_path: Path) -> Path:
             "[tls]\nhistory = 1",
             "tls.history: unknown setting; did you mean explain.history or shell.history?",
         ),
-        ("[reply]\nmax_lines = 9", "my.toml: [reply]: no longer supported; remove it"),
-        ("[gossip]\npokes = 2", "gossip.pokes: no longer supported; remove it"),
-        (
-            "[attention]\nsuspicion_rounds = 2",
-            "attention.suspicion_rounds: no longer supported; remove it and see [suspicion]",
-        ),
         ("[tags]\nzone = 2026-12-18", "tags.zone = 2026-12-18: expected a quoted string"),
         ("[tags]\nzone = ['a', 'b']", 'tags.zone = ["a", "b"]: expected a quoted string'),
         ('[node]\ndata_dir = "yes"', "expected a path; for a file with that name, write ./yes"),
@@ -170,7 +164,7 @@ def test_file_that_cannot_be_read(path: str) -> None:
 
 def test_file_that_is_not_utf_8(file: Path) -> None:
     file.write_bytes(b"[node]\n# caf\xe9\n")
-    assert error_of(file) == f"{file}: not UTF-8 at line 2 (byte E9, é in Latin-1); expected a TOML file"
+    assert error_of(file) == f"{file}: expected uncompressed text in UTF-8, but line 2 is not"
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from gossip.cli.main import main
 from gossip.common.addressing.listen import Addresses
-from gossip.common.config.loader import ConfigError, load_reloadable_settings, load_settings
+from gossip.common.config.loader import ConfigError, ConfigSource, load_settings
 from gossip.common.config.secret_file import (
     ROTATION_UNFINISHED_COMMENT,
     Secret,
@@ -236,9 +236,10 @@ def test_a_secret_switches_tls_on_and_opens_the_node_to_others(
     file.write_text(format_secrets([OLD]))
 
     def start(*sets: str) -> tuple[str, str, str]:
-        settings, reread = load_reloadable_settings(
+        reread = ConfigSource(
             None, sets, {}, lambda rule, join, warn: Addresses("0.0.0.0:5001", "10.0.0.7:5001")
         )
+        settings = reread.loaded.settings
         assert reread() == settings
         return settings.tls.mode, settings.node.listen, settings.node.advertise
 
