@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 from gossip.core.text import normalize_text
 from gossip.core.views.check_rules import Check, CheckReport, list_unexcused_checks
 from gossip.core.wire.address import parse_port
+from gossip.core.wire.health_tags import is_tag_in_scope
 
 if TYPE_CHECKING:
     from msgspec import UnsetType
@@ -218,12 +219,6 @@ def build_query(tags: Mapping[str, str], port_tag: str | None = None) -> Query:
     """Return the query for a user's tag filters and optional port tag, normalised as tags are."""
     pairs = tuple((normalize_text(name), normalize_text(value)) for name, value in tags.items())
     return Query(pairs, (normalize_text(port_tag),) if port_tag else ())
-
-
-def is_tag_in_scope(name: str, value: str, affects: Iterable[str]) -> bool:
-    """Return whether a check's scope lists a tag, as `NAME` or `NAME=VALUE`. Case is ignored, as in DNS."""
-    forms = (name.lower(), f"{name}={value}".lower())
-    return bool(value) and any(item.lower() in forms for item in affects)
 
 
 def select(members: Iterable[_Member], query: Query, policy: Policy) -> list[_Member]:

@@ -22,7 +22,8 @@ The tag also carries the node's announced problems, which are not part of its he
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Mapping, Sequence
+from bisect import bisect_left
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import product
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote_plus
@@ -126,14 +127,19 @@ class _Row(NamedTuple):
     scope: tuple[str, ...] | None = None
 
 
+def is_tag_in_scope(name: str, value: str, affects: Iterable[str]) -> bool:
+    """Return whether a check's scope lists a tag, as `NAME` or `NAME=VALUE`. Case is ignored, as in DNS."""
+    forms = (name.lower(), f"{name}={value}".lower())
+    return bool(value) and any(item.lower() in forms for item in affects)
+
+
 def find_unmatched_items(affects: Sequence[str], tags: Collection[tuple[str, str]]) -> list[str]:
-    """Return the items of a check's scope that name none of a host's `tags`. Case is ignored, as in DNS.
+    """Return the items of a check's scope that name none of a host's `tags`.
 
     `role=cache` is no typo on a host of another role if a further item matches, as in a file that several
     hosts share.
     """
-    items = {item.lower() for item in affects}
-    if not any({name.lower(), f"{name}={value}".lower()} & items for name, value in tags):
+    if not any(is_tag_in_scope(name, value, affects) for name, value in tags):
         return [*affects]
     names = {name.lower() for name, _ in tags}
     return [item for item in affects if item.partition("=")[0].lower() not in names]
@@ -209,11 +215,12 @@ def encode_health_tags(failure: HealthFailure, fits: _Fits) -> dict[str, str]:
     Without its scope, a check affects the whole host. The mark of a restart goes after the names, but before
     the scopes and a drain's reason. Return no tags if even the minimal tag does not fit.
     """
-    count = len(failure.failing) + len(failure.starting)
     unmarked = replace(failure, is_restart=False)
+    count = _count_nameable(failure, fits)
     bare = ({FAILING_TAG: _encode_failing_tag(unmarked, named, {})} for named in range(count + 1))
     if not any(fits(minimal_health_tags(failure) | table) for table in bare):
         failure = failure.with_scopes({})
+        count = _count_nameable(failure, fits)
     tags = minimal_health_tags(failure)
     if not fits(tags):
         return {}
@@ -225,6 +232,22 @@ def encode_health_tags(failure: HealthFailure, fits: _Fits) -> dict[str, str]:
             tags = _add_reasons(variant, tags | table, named, sizes, fits)
             break
     return _add_summary(failure, tags, MAX_REASON_CHARS, fits)
+
+
+def _count_nameable(failure: HealthFailure, fits: _Fits) -> int:
+    """Return the most checks that a record could name, if it needed no other rows.
+
+    A record has room for a few dozen names, and a host may have hundreds of checks, each of which causes a
+    new record when it fails. The exact number cannot be bisected, because naming one more check can shorten
+    the tag: the row `(other)` may go. This bound can, and leaves few numbers to try.
+    """
+    tags = minimal_health_tags(failure)
+    start = 0 if failure.is_advisory else failure.since
+    rows = [_encode_row(check, start, "") for check in failure.failing]
+    rows += [_encode_row(check, start, "", _STARTING) for check in failure.starting]
+    return bisect_left(
+        range(len(rows)), True, key=lambda last: not fits(tags | {FAILING_TAG: ";".join(rows[: last + 1])})
+    )
 
 
 def _add_reasons(
@@ -270,7 +293,9 @@ def _encode_summary(failure: HealthFailure, size: int) -> dict[str, str]:
         return {}
     summary = f"{_DRAINED}: {failure.why}" if failure.is_only_starting else failure.why
     summary = printable(normalize_text(summary))
-    for why in (*(check.why for check in (*failure.failing, *failure.starting)), failure.drained or ""):
+    # Each check takes several characters, so the reason of a later one would begin beyond `size`.
+    checks = (*failure.failing[:size], *failure.starting[:size])
+    for why in dict.fromkeys([*(check.why for check in checks), failure.drained or ""]):
         reason = printable(normalize_text(why))
         head = summary.removesuffix(reason)
         if head != summary and size - len(head) >= _MIN_REASON_CHARS:
@@ -288,12 +313,7 @@ def _encode_failing_tag(failure: HealthFailure, named: int, sizes: Mapping[str, 
 
     def encode_row(check: FailingCheck, *flags: str) -> str:
         reason = shorten_reason(normalize_text(check.why), sizes[check.name]) if check.name in sizes else ""
-        row = ",".join([escape_field(check.name), str(check.since - start), escape_field(reason), *flags])
-        if check.affects is None:
-            return row
-        if check.is_advisory:
-            return row if flags else f"{row},{ADVISORY}"
-        return f"{row};{','.join([*_SCOPE_ROW, *map(escape_field, check.affects)])}"
+        return _encode_row(check, start, reason, *flags)
 
     drained = (
         [] if failure.drained is None else [FailingCheck(_DRAIN_ROW_NAME, failure.since, failure.drained)]
@@ -314,6 +334,16 @@ def _encode_failing_tag(failure: HealthFailure, named: int, sizes: Mapping[str, 
     if failure.is_restart:
         rows.append(_RESTART_ROW)
     return ";".join([*rows, *([str(more)] if more else [])])
+
+
+def _encode_row(check: FailingCheck, start: int, reason: str, *flags: str) -> str:
+    """Encode a check's row and, if it is limited to some services, the row of its scope."""
+    row = ",".join([escape_field(check.name), str(check.since - start), escape_field(reason), *flags])
+    if check.affects is None:
+        return row
+    if check.is_advisory:
+        return row if flags else f"{row},{ADVISORY}"
+    return f"{row};{','.join([*_SCOPE_ROW, *map(escape_field, check.affects)])}"
 
 
 def _merge_scopes(checks: Sequence[FailingCheck]) -> tuple[str, ...] | None:

@@ -138,3 +138,23 @@ def test_a_drain_without_a_reason_gets_none_from_a_failing_check():
     checks = [FailingCheck(f"check{number}", 1_800_000_000, "refuses connections") for number in range(3)]
     failure = build_health_failure(checks, FailingCheck("", 1_800_000_000, ""))
     assert {round_trip(failure, {"a": "x" * size}).drained for size in range(400, 460)} == {""}
+
+
+@pytest.mark.parametrize("scope", [None, (), ("web",), ("port-{}",)])
+def test_the_encodings_that_are_tried_grow_no_faster_than_the_checks(scope):
+    def measure_tried_bytes(count):
+        checks = [
+            FailingCheck(f"site-{n}", 1_800_000_000, "refused", scope and (scope[0].format(n),))
+            for n in range(count)
+        ]
+        tried = []
+
+        def fits(tags):
+            tried.append(encode_tags(tags))
+            return not check_tags_size(tags)
+
+        found = parse_health_tags(encode_health_tags(build_health_failure(checks), fits))
+        assert found.failing[0].name == "site-0"
+        return sum(map(len, tried))
+
+    assert measure_tried_bytes(1000) < 15 * measure_tried_bytes(100)
