@@ -13,7 +13,9 @@ from tests.support.processes import ROOT
 
 # What the previous release lacks, as `interface_names.py` prints it, and why gossipd needs it.
 # Empty this list when a new release becomes the baseline.
-ADDITIONS: dict[str, str] = {}
+ADDITIONS: dict[str, str] = {
+    "health word unresponsive": "`status` and alerts print this word, so it must select those hosts",
+}
 
 
 @pytest.fixture(scope="module")

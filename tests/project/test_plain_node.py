@@ -64,8 +64,8 @@ MODULES = {
         restart_rules restore retire_query seed_check snapshot_store start_error tls_setup
     """,
     "gossip.server.commands": """
-        arguments as_json as_text change change_settings completion explain health_option line_completion
-        messaging narrowing notices overview pull query_text registry retire selection shell_builtins show
+        arguments as_json as_text change change_settings completion explain line_completion
+        messaging notices overview pull query_text registry retire selection shell_builtins show
         status survey tokens trace
     """,
     "gossip.server.control": ANY_MODULE,

@@ -30,6 +30,8 @@ BY_TAG = [
     ("zone=*", "db-1 web-1 web-2"),
     ("role=db zone=b", ""),
     ("role=wbe", ""),
+    ("role=w", ""),
+    ("zone=", "lb-1"),
 ]
 SELECTIONS = [
     *BY_TAG,
@@ -43,14 +45,11 @@ SELECTIONS = [
     ("fd00::5 web-1", "db-1 web-1"),
     ("5009 web-1", "db-1 web-1"),
     ("web-1 role=db", ""),
+    ("web-* *-1", "db-1 lb-1 web-1 web-2"),
+    ("web-* web-1", "web-1 web-2"),
 ]
-# The words on which the commands differ, for compatibility, and what each command selects.
-DIFFERENCES = {
-    "web-* *-1": {"members history watch": "web-1", "roll retire web": "db-1 lb-1 web-1 web-2"},
-    "zone=": {"members history roll retire": "lb-1", "watch web": "db-1 web-1 web-2"},
-    "role=w": {"members history roll retire": "", "watch web": "web-1 web-2"},
-    "role=*b role=w*": {"members history watch retire": "web-1 web-2", "roll web": "db-1 lb-1 web-1 web-2"},
-}
+# `retire` refuses these words.
+OVERLAPPING = ("role=*b role=w*", "db-1 lb-1 web-1 web-2")
 
 _HTTP = FailingCheck("http", 1, "not ok: backend dead")
 _FAILS = {"unhealthy_reason": "http fails", "failing": (_HTTP,)}
@@ -66,7 +65,7 @@ _FIELDS = {
     "far": {"unreachable_s": 1.0, "flapping_s": 1.0},
     "liar": {"strikes": 1},
     "off": _DEAD | {"drained": ""},
-    "lost": _DEAD | {"unconfirmed": True},
+    "lost": _DEAD | {"blacklisted": "timeout", "unconfirmed": True},
     "late": {"status": "left", "blacklisted": "left", "absent": True, "tombstone_age_s": 99.0},
     "evil": {"status": "misbehaving", "blacklisted": "lied"},
     "shut": {"status": "blocked", "blacklisted": "manual"},
@@ -85,30 +84,28 @@ BY_STATE = {
     "suspect": "slow",
     "unreachable": "far",
     "flapping": "far",
-    "unsteady": "far",
     "distrusted": "liar",
     "dead": "lost off",
+    "unresponsive": "lost",
     "missing": "lost",
     "left": "late",
     "absent": "late",
     "blacklisted": "evil",
     "banned": "evil",
-    "misbehaving": "evil",
+    "misbehaving": "evil liar",
     "blocked": "shut",
     "dead drained": "idle lost off",
     "suspect unhealthy": "broker slow",
-    "start block": "new shut",
+    "starting blocked": "new shut",
     "broker plain unhealthy": "broker",
     "broker healthy": "",
     "broker ok": "",
     "quota": "broker",
-    "http quota": "broker",
+    "http quota": "broker idle slow",
     "db-1 healthy": "",
-    "db-1 http": "",
+    "db-1 http": "broker idle slow",
     "db-1 cache dead left": "",
 }
-# In the web UI, every word that is neither a name nor a state must match. In commands, they are alternatives.
-BY_STATE_IN_COMMANDS = BY_STATE | {"http quota": "broker idle slow", "db-1 http": "broker idle slow"}
 
 
 def build_node_with_states():
@@ -117,12 +114,8 @@ def build_node_with_states():
 
 
 def list_selections(command):
-    """Return the rows of both tables for one command, or for "web"."""
-    rows = list(SELECTIONS)
-    for words, results in DIFFERENCES.items():
-        (names,) = (names for commands, names in results.items() if command in commands.split())
-        rows.append((words, names))
-    return rows
+    """Return the rows of the table for one command, or for "web"."""
+    return SELECTIONS if command == "retire" else [*SELECTIONS, OVERLAPPING]
 
 
 def build_node(members=HOSTS, tombstones=()):

@@ -6,14 +6,16 @@ one, so a filter must not depend on the printed text.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Set
 from typing import Final
 
 from gossip.common.presentation.member_text import is_unhealthy
+from gossip.common.presentation.outage import filter_unresponsive
 from gossip.common.util.slices import in_slices
+from gossip.common.util.typos import find_similar
 from gossip.core.views.check_rules import list_unexcused_checks
 from gossip.core.views.models import MemberView
+from gossip.core.wire.health_tags import OTHER_CHECKS
 
 STATES: Final = {
     "healthy": "no problem, apart from advisory checks",
@@ -26,36 +28,53 @@ STATES: Final = {
     "flapping": "keeps dying or pausing",
     "distrusted": "misbehaving, but still a member",
     "dead": "stopped responding",
+    "unresponsive": "dead, and its host does not answer either",
     "missing": "dead, and known only from the snapshot",
     "left": "stopped gracefully, or was replaced",
     "absent": "left, and is overdue",
     "blacklisted": "excluded for misbehaving",
     "banned": "the same as blacklisted",
-    "misbehaving": "the same as blacklisted",
+    "misbehaving": "distrusted or blacklisted",
     "blocked": "blocked by an operator",
 }
-STATE_WORDS: Final = frozenset({*STATES, "ok", "unsteady"})  # with the former words for two states
+STATE_WORDS: Final = frozenset({*STATES, "ok"})  # the status of a healthy member in JSON
 HEALTHY_WORDS: Final = frozenset({"healthy", "ok"})
+# What Serf, Consul and people call some states. These words are suggested, and never select: any of them may
+# be the name of a check.
+_OTHER_WORDS: Final = {
+    **dict.fromkeys(("failed", "down", "offline", "partitioned"), "dead"),
+    **dict.fromkeys(("critical", "warning", "ill"), "failing"),
+    **dict.fromkeys(("leaving", "gone", "replaced", "stopped"), "left"),
+    **dict.fromkeys(("maintenance", "draining"), "drained"),
+    "unsteady": "flapping",
+}
+_TYPO_SIMILARITY: Final = 0.8
 
 
 def find_health_words(view: MemberView) -> Set[str]:
-    """Return the `STATE_WORDS` that apply to a host, and the names of its failing checks."""
+    """Return the `STATE_WORDS` that apply to a host, and the names of its failing checks.
+
+    `OTHER_CHECKS` stands for the checks that the host's record has no room to name.
+    """
     if view.tombstone_status is not None:
         applies = {
             view.status: True,
             "blacklisted": view.status == "misbehaving",
             "banned": view.status == "misbehaving",
+            "unresponsive": view.status == "dead" and bool(filter_unresponsive([view])),
             "missing": view.unconfirmed,
             "absent": bool(view.absent),
             "drained": view.drained is not None and view.status == "dead",
         }
         return {word for word in applies if applies[word]}
     states = _find_problems(view)
-    if not states and not view.failing:
+    if not (states or view.failing or view.more_failing):
         return HEALTHY_WORDS
     states = states or {*HEALTHY_WORDS}
     checks = {check.name for check in list_unexcused_checks(view)}
-    if checks or view.more_failing or "unhealthy" in states:
+    if view.more_failing:
+        checks.add(OTHER_CHECKS)
+    if checks or "unhealthy" in states:
         states.add("failing")
     return states | (checks - HEALTHY_WORDS)  # a failing check that is named `ok` is no sign of health
 
@@ -81,12 +100,15 @@ def _find_problems(view: MemberView) -> set[str]:
     if view.unreachable_s is not None:
         states.add("unreachable")
     if view.flapping_s is not None:
-        states |= {"flapping", "unsteady"}
-    if view.distrusted_s is not None or view.strikes or view.contradicts:
-        states.add("distrusted")
+        states.add("flapping")
+    if view.is_distrusted:
+        states |= {"distrusted", "misbehaving"}
     return states
 
 
-def is_short_for_name(state: str, name: str | None) -> bool:
-    """Return whether a state's word begins a word of `name`: `left` for db-left, not `ok` for broker-1."""
-    return bool(name and state in name and re.search(f"(?<![a-zA-Z]){state}", name))
+def suggest_health_word(word: str, checks: Iterable[str]) -> str:
+    """Return the state, or else the one of `checks`, that an unknown word probably means, or ""."""
+    word = word.lower()
+    if word.startswith("health"):  # checks are often named `health` or `healthz`
+        return ""
+    return _OTHER_WORDS.get(word) or find_similar(word, [*STATES, *checks], _TYPO_SIMILARITY)

@@ -4,8 +4,8 @@
 web UI repeats the rules in `selector.js`; both are tested with `tests/support/selections.py`. Service
 discovery has only exact tags, and a rule of its own: see `gossip.core.views.selection`.
 
-Commands that act go through `Selector.prepare_for_acting`, and those that list through `select_for_listing`
-in `gossip.server.commands.narrowing`.
+Every command calls `Selector.prepare_for_acting` first, also those that only list, so that a list is an exact
+preview. `gossip.server.commands.selection` has the further words that only lists understand.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from fnmatch import translate
 from functools import cache, partial
 from operator import eq
-from typing import NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol, TypeVar
 
 from gossip.common.util.slices import in_slices
 from gossip.common.util.typos import find_tag_typo
@@ -34,6 +34,7 @@ class Host(Protocol):
 
 
 _Host = TypeVar("_Host", bound=Host)
+_NUMBER: Final = re.compile("[0-9]+")
 
 
 class SelectorError(Exception):
@@ -85,11 +86,11 @@ class Selector(NamedTuple):
     def select(self, hosts: Sequence[_Host], *, allow_parts: bool = False) -> list[_Host]:
         """Return the selected hosts, in the given order. Only commands that list may `allow_parts`."""
         if self.names:
-            hosts = unite_subsets(
+            hosts = _unite_subsets(
                 hosts, [select_named(hosts, name, allow_parts=allow_parts) for name in self.names]
             )
         for alternatives in self.group_tags():
-            hosts = unite_subsets(hosts, [term.select(hosts) for term in alternatives])
+            hosts = _unite_subsets(hosts, [term.select(hosts) for term in alternatives])
         return list(hosts)
 
     def group_tags(self) -> list[list[TagTerm]]:
@@ -110,25 +111,29 @@ class Selector(NamedTuple):
         """
         tags = (term.read_literally() if term.is_literal_in(hosts) else term for term in self.tags)
         selector = self._replace(tags=tuple(tags))
-        selector.require_sound_exclusions(hosts, will_act=True)
-        return selector
-
-    def require_sound_exclusions(self, hosts: Sequence[Host], *, will_act: bool = False) -> None:
-        """Raise SelectorError for a slip such as `role!=db,zone=a`, which would select every host.
-
-        Serf's `role!=db|lb` is refused only if the command `will_act`. A list is printed, with a warning.
-        """
-        for term in self.tags:
+        for term in selector.tags:
+            # A slip such as `role!=db,zone=a`, or Serf's `role!=db|lb`, would select every host.
             if not term.is_negated or len(term.select(hosts)) < len(hosts):
                 continue
-            if (
-                "," in term.value
-                or (will_act and "|" in term.value)
-                or find_tag_typo(f"{term.key}={term.value}")
-            ):
+            if "," in term.value or "|" in term.value or find_tag_typo(f"{term.key}={term.value}"):
                 raise SelectorError(
                     f"{printable(term.word, 160)} excludes no member; write each condition as a word of its "
                     "own, without commas, | or inner quotes, as in role!=db role!=lb zone=a"
+                )
+        return selector
+
+    def require_whole_names(self, hosts: Sequence[Host]) -> None:
+        """Raise SelectorError for a word that only a list understands: a part of a name, or a health word.
+
+        `members web-1 web-2 healthy` omits an unhealthy web-2. If `roll` ignored the last word, it would
+        update a host that the preview did not show.
+        """
+        for word in self.names:
+            is_part = select_containing(hosts, word) and not select_named(hosts, word)
+            if is_part or not is_about_hosts(hosts, word):
+                raise SelectorError(
+                    f"no member is named {printable(word, 160)}; give whole names, patterns such as 'web-*', "
+                    "or tags. Parts of names and health words select only in `members`"
                 )
 
     def describe_idle_words(self, hosts: Sequence[Host], *, allow_parts: bool = False) -> str:
@@ -176,7 +181,7 @@ def select_named(hosts: Sequence[_Host], word: str, *, allow_parts: bool = False
     If there are none and `allow_parts` is set, return those whose name or address contains the word.
     """
     matches = compile_pattern(word)
-    may_be_address = may_match_address(word)
+    may_be_address = not word.strip("0123456789abcdef.:[]*?")
     found = [
         host
         for host in in_slices(hosts)
@@ -186,6 +191,17 @@ def select_named(hosts: Sequence[_Host], word: str, *, allow_parts: bool = False
     if not found and word.isdigit():
         found = [host for host in in_slices(hosts) if host.address.endswith(f":{word}")]
     return select_containing(hosts, word) if allow_parts and not found else found
+
+
+def is_about_hosts(hosts: Sequence[Host], word: str) -> bool:
+    """Return whether a word is a pattern, names a host, or would but for its numbers, as `web-9` may."""
+    if has_wildcard(word) or select_named(hosts, word):
+        return True
+    if not _NUMBER.search(word):
+        return False
+    shape = _NUMBER.sub("0", word)
+    known = (text for host in in_slices(hosts) for text in (host.name, host.address, read_ip(host)))
+    return any(text and _NUMBER.sub("0", text) == shape for text in known)
 
 
 def select_containing(hosts: Sequence[_Host], part: str) -> list[_Host]:
@@ -201,11 +217,6 @@ def read_ip(host: Host) -> str:
     return host.address.rpartition(":")[0].strip("[]")
 
 
-def may_match_address(word: str) -> bool:
-    """Return whether a word has only wildcards and the characters of an address."""
-    return not word.strip("0123456789abcdef.:[]*?")
-
-
 def has_wildcard(word: str) -> bool:
     """Return whether a word is a pattern."""
     return "*" in word or "?" in word
@@ -218,7 +229,7 @@ def compile_pattern(pattern: str) -> Callable[[str], object]:
     return re.compile(translate(pattern.replace("[", "[[]"))).match
 
 
-def unite_subsets(hosts: Sequence[_Host], subsets: Sequence[Sequence[_Host]]) -> Sequence[_Host]:
+def _unite_subsets(hosts: Sequence[_Host], subsets: Sequence[Sequence[_Host]]) -> Sequence[_Host]:
     """Return the `hosts` that are in any subset. Rows cannot be hashed, and two may share an address."""
     if len(subsets) == 1:
         return subsets[0]

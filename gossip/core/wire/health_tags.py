@@ -1,17 +1,16 @@
 """A host's health, as a value and as two tags in the node's record (PROTOCOL.md, section 2).
 
-`gossipd.ill` holds the start time and a summary, which is all that older versions read. `gossipd.failing`
-holds a row per failing health check: `name,seconds after the start,reason`, separated by `;`. A row without a
-name gives the drain reason, and a bare number counts checks that did not fit.
+`gossipd.ill` holds the start time and a summary, which is all that a nearly full record has room for.
+`gossipd.failing` holds a row per failing health check: `name,seconds after the start,reason`, separated by
+`;`. A row without a name gives the drain reason, and a bare number counts checks that did not fit.
 
 A row with the fourth field `starting` names a check that has not passed since the node started; without a
-name, it stands for such checks that did not fit. Older versions skip these rows. If no other row remains,
-they read the summary, which then begins with `drained`, so they omit the host and send no alert. They also
-skip the row `,restarted`, which says that only gossipd has restarted, and not the host.
+name, it stands for such checks that did not fit. The summary of a host that is only starting begins with
+`drained`, so that a peer that gets no rows omits the host and sends no alert. The row `,restarted` says that
+only gossipd has restarted, and not the host.
 
-The row `,affects,redis,role=cache` limits the check in the preceding row to those services. Older versions
-skip it, and omit the whole host. They also skip the row of a check that affects nothing, whose fourth field
-is `advisory`. If only such checks fail, `gossipd.ill` is absent, so older versions keep the host in service.
+The row `,affects,redis,role=cache` limits the check in the preceding row to those services. A check that
+affects nothing has the fourth field `advisory`. If only such checks fail, `gossipd.ill` is absent.
 
 If the names of limited checks do not fit, one ordinary row called `(other)` stands for them, with the union
 of their scopes. The same goes for the nameless row of starting checks.
@@ -78,7 +77,7 @@ class HealthFailure(Struct, frozen=True, array_like=True):
     """
 
     since: int  # when the earliest problem began, in Unix seconds
-    why: str  # a summary of all problems; the only part that older versions read
+    why: str  # a summary of all problems
     failing: tuple[FailingCheck, ...] = ()
     more_failing: int = 0  # how many more checks fail than `failing` lists
     drained: str | None = None  # the operator's reason, possibly ""; None if the host is not drained
@@ -269,9 +268,10 @@ def _add_reasons(
     for name in names:
         wanted = sizes | {name: _MIN_REASON_CHARS}
         table = {FAILING_TAG: _encode_failing_tag(failure, named, wanted)}
-        if fits(tags | table):
-            tags = tags | table
-            sizes = wanted
+        if not fits(tags | table):
+            break
+        tags = tags | table
+        sizes = wanted
     return tags
 
 
@@ -389,7 +389,7 @@ def parse_health_tags(tags: Mapping[str, str]) -> HealthFailure | None:
         return parse_health_summary(since, reason)
     is_restart = bool(starting) and _RESTART_ROW in tags[FAILING_TAG].split(";")
     failure = HealthFailure(since, reason, tuple(failing), more, drained, tuple(starting), is_restart)
-    if failure.is_only_starting:  # the prefix is for older versions
+    if failure.is_only_starting:  # the prefix is for a record without room for rows
         return replace(failure, why=reason.removeprefix(_DRAINED).lstrip(": ") or _STARTING)
     return failure
 
@@ -424,7 +424,7 @@ def read_advisory_rows(tags: Mapping[str, str]) -> list[FailingCheck]:
 
 
 def parse_health_summary(since: int, why: str) -> HealthFailure:
-    """Parse the summary of a version without `gossipd.failing`.
+    """Parse the summary of a record that has no room for `gossipd.failing`.
 
     Only the first problem is recognised, because its reason may contain any text.
     """

@@ -13,7 +13,6 @@ from typing import Any
 
 from msgspec import Struct
 
-from gossip.common.presentation.health_words import STATE_WORDS, find_health_words, is_short_for_name
 from gossip.common.presentation.phrases import format_duration, format_tombstone_counts
 from gossip.common.usage.selector import SelectorError
 from gossip.common.util.long_cells import ORDINARY_CELL_MAX
@@ -24,7 +23,7 @@ from gossip.features.shell.toolkit import rendered_width
 from gossip.server.commands import as_text
 from gossip.server.commands.overview import NodeOverview
 from gossip.server.commands.registry import LINE_MAX
-from gossip.server.commands.selection import list_members
+from gossip.server.commands.selection import select_members
 from gossip.server.commands.tokens import scan_tokens, unquote_word
 
 ScreenLine = list[tuple[str, str]]  # prompt_toolkit's (style, text) fragments
@@ -140,41 +139,24 @@ def _format_key(row: MemberView) -> str:
 def filter_and_sort_rows(overview: NodeOverview, view: WatchState) -> list[MemberView]:
     """Return the rows that match the view's filter, in its sort order, with unknown values last.
 
-    The filter `=7` selects a state digit, and a word such as `dead` selects by health. Any other matches part
-    of the address, name or tags, a failing check, or the start of the health column. If that finds nothing,
-    the filter is a selection, as in `members`.
+    The filter `=7` selects a state digit. Any other is a selection, as in `members`.
     """
-    everyone = *overview.rows, *overview.displaced
-    rows = [row for row in everyone if row.blacklisted is not None or not view.only_blacklisted]
+    rows = [*overview.rows, *overview.displaced]
     wanted = view.filter.strip()
     if wanted.startswith("="):
         rows = [row for row in rows if str(row.state) == wanted[1:] or wanted == "="]
-    elif wanted in STATE_WORDS:
-        rows = [
-            row for row in rows if wanted in find_health_words(row) or is_short_for_name(wanted, row.name)
-        ]
     elif wanted:
-        rows = [
-            row
-            for row in rows
-            if wanted in f"{row.address} {as_text.format_name_and_tags(row.name or '', row.tags)}"
-            or _health_text(row, is_long=False).startswith(wanted)
-            or (row.failing and wanted in find_health_words(row))
-        ] or _select_rows(rows, wanted)
+        try:
+            rows = select_members(rows, [unquote_word(token.text) for token in scan_tokens(wanted)])
+        except SelectorError:  # the user may still be typing
+            rows = []
+    rows = [row for row in rows if row.blacklisted is not None or not view.only_blacklisted]
     if view.sort in ("health", "address"):
         rows.sort(key=SORTS[view.sort])
         return rows[::-1] if view.is_reversed else rows
     key = SORTS[view.sort]
     known = sorted((row for row in rows if key(row) is not None), key=key, reverse=view.is_reversed)
     return known + [row for row in rows if key(row) is None]
-
-
-def _select_rows(rows: Sequence[MemberView], text: str) -> list[MemberView]:
-    words = [unquote_word(token.text) for token in scan_tokens(text)]
-    try:
-        return list_members(rows, words).rows
-    except SelectorError:  # the user may still be typing
-        return []
 
 
 def render_frame(

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from gossip.common.presentation.phrases import escape_text
 from gossip.common.util.typos import did_you_mean, find_similar, find_tag_typo
 from gossip.core.text import normalize_text
+from gossip.core.views.models import filter_former_members
 from gossip.core.wire.address import Address, normalize_host_port
 from gossip.core.wire.record import check_health_room
 from gossip.server.api import NodeApi
@@ -182,14 +183,17 @@ _drain_command = partial(
 def _drain(node: NodeApi, args: list[str]) -> CommandResult:
     """Run `drain`: mark the local host as out of use, with the arguments as the reason.
 
-    Refuse a reason that names another member, because the user probably meant to drain that one. Also refuse
-    if the tags leave no room in the record to announce the drain.
+    Refuse a reason that begins with a selection, because the user probably meant to drain those hosts. Also
+    refuse if the tags leave no room in the record to announce the drain.
     """
+    from gossip.server.commands.stray_selection import find_leading_selection
+
     reason = normalize_text(" ".join(args))
-    others = [view for view in node.members() if not view.is_own]
-    if reason and any(reason in (view.name, view.address) for view in others):
+    hosts = [*node.members(), *filter_former_members(node.blacklist())]
+    if selection := find_leading_selection(reason, hosts):
         raise CommandError(
-            f"drain applies only to {local_display_name(node)}; run it in the shell of {escape_text(reason)}"
+            f"drain applies only to {local_display_name(node)}; run it in the shell of "
+            f"{escape_text(selection)}, or begin the reason with another word"
         )
     node.drain(reason)
     if all(view.drained is None for view in node.members() if view.is_own):

@@ -109,7 +109,7 @@ def status_fields(node: NodeApi, state: ClusterState | None) -> as_json.JsonObje
         [] if state is None else [each for each in state.outages if each.kind != OutageKind.ABSENT]
     )
     if state is not None and any(view.starting for view in state.members):
-        outages = read_cluster_state(node, state.wall).outages  # as released: with checks that are starting
+        outages = read_cluster_state(node, state.wall).outages  # with the checks that are starting
     health = None
     if state is not None:
         health = _count_by_health([*state.members, *state.tombstones], member_text.format_label_key)

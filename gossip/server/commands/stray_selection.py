@@ -1,19 +1,32 @@
 """Notice a selection that was typed as free text, as in `event deploy v42 role=web`.
 
-Such a line acts on other hosts than the user means. Only the prompt refuses it, because a script may well
-mean the words as text. A word counts only if it fits the cluster, so `drain ticket=42` is just a reason.
+Such a line acts on other hosts than the user means. The node refuses a drain whose reason begins with a
+selection. Only the prompt refuses the other lines, because a script may well mean the words as text. A word
+counts only if it fits the cluster, so `drain ticket=42` is just a reason.
 """
 
 from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Final, Protocol
 
-from gossip.common.control.rows import MemberRow
-from gossip.common.usage.selector import SelectorError, parse_selector, parse_tag_term, select_named
+from gossip.common.usage.selector import Host, SelectorError, parse_tag_term, select_named
 from gossip.core.text import normalize_text, printable
 from gossip.server.commands.as_text import DATA, StyledLine
 from gossip.server.commands.registry import Command, UsageError, command_in_line, parse_arguments, split_words
+
+if TYPE_CHECKING:  # a plain node does not import the client's rows
+    from gossip.common.control.rows import MemberRow
+
+_ROLL_REASON: Final = "gossipd roll"  # must work even if a host is named gossipd
+
+
+class _Row(Host, Protocol):
+    """A `MemberView` or a `MemberRow`."""
+
+    @property
+    def is_own(self) -> bool: ...
 
 
 def explain_stray_selection(line: str, fetch_hosts: Callable[[], Sequence[MemberRow]]) -> list[str]:
@@ -31,7 +44,7 @@ def explain_stray_selection(line: str, fetch_hosts: Callable[[], Sequence[Member
     if not doubtful:
         return []
     if "tag" not in spec.options_by_name:
-        return _explain_other_host(spec, args, doubtful, fetch_hosts())
+        return _explain_tags_in_reason(spec, args, doubtful, fetch_hosts())
     options = []
     for name, values in given.items():
         for value in values if isinstance(values, tuple) else [values]:
@@ -39,30 +52,44 @@ def explain_stray_selection(line: str, fetch_hosts: Callable[[], Sequence[Member
     return _explain_missing_option(spec, args, doubtful, options, fetch_hosts())
 
 
-def _explain_other_host(
+def find_leading_selection(reason: str, hosts: Sequence[_Row]) -> str:
+    """Return the start of a drain's reason if it selects another host than this one, or else "".
+
+    A later name is ordinary text, as in `moving to db-2`. The own name is too: `lb-1 gets a new disk`.
+    """
+    if reason == _ROLL_REASON:
+        return ""
+    for host in hosts:  # a name may contain spaces
+        if host.name and not host.is_own and f"{reason} ".startswith(f"{host.name} "):
+            return host.name
+    words = reason.split()
+    for count, word in enumerate(words, 1):
+        if _looks_like_tag(word, hosts):
+            if _selects_others(word, hosts):
+                return " ".join(words[:count])
+        elif not (named := _find_named(word, hosts) or _find_named(word.partition(".")[0].lower(), hosts)):
+            break
+        elif not any(host.is_own for host in named) or len(named) > 1:
+            return " ".join(words[:count])
+    return reason if reason == "*" else ""
+
+
+def _selects_others(word: str, hosts: Sequence[_Row]) -> bool:
+    """Return whether a word that `_looks_like_tag` means anything but this host alone."""
+    return [host.is_own for host in parse_tag_term(word.partition(",")[0]).select(hosts)] != [True]
+
+
+def _explain_tags_in_reason(
     spec: Command, args: Sequence[str], doubtful: Sequence[str], hosts: Sequence[MemberRow]
 ) -> list[str]:
-    """Check a command for this host alone. A name counts only at the start, unlike in `moving to db-2`."""
-    others = [host for host in hosts if not host.is_own]
-    if any(host.is_live and " ".join(args) in (host.name, host.address) for host in others):
-        return []  # the node refuses this itself, even after `--`
-    selection = []
-    is_leading = True
-    for word in doubtful:
-        is_tag = _looks_like_tag(word, hosts)
-        is_leading = is_leading and (is_tag or bool(_find_named(word, hosts)))
-        if is_tag or is_leading:
-            selection.append(word)
-    tags = parse_selector(word for word in selection if _looks_like_tag(word, hosts))
-    selected = [host for word in selection for host in _find_named(word, hosts)]
-    if tags.tags:
-        selected += tags.select(hosts)
-    if not selection or (selected and all(host.is_own for host in selected)):
+    """Check a command for this host alone, such as `drain new disk role=db`."""
+    tags = [word for word in doubtful if _looks_like_tag(word, hosts) and _selects_others(word, hosts)]
+    if not tags or find_leading_selection(" ".join(args), hosts):  # the node refuses that, even after `--`
         return []
     return [
-        f"not run: {_join(selection)} looks like a selection, but {spec.name} applies only to this host",
+        f"not run: {_join(tags)} looks like a selection, but {spec.name} applies only to this host",
         "on each host that you mean, run:",
-        _format_command("gossipd", spec.name, *(word for word in args if word not in selection)),
+        _format_command("gossipd", spec.name, *(word for word in args if word not in tags)),
         f"to {spec.name} this host with that text, type:",
         _format_command(spec.name, "--", *args),
     ]
@@ -102,7 +129,7 @@ def _explain_missing_option(
     ]
 
 
-def _looks_like_tag(word: str, hosts: Sequence[MemberRow]) -> bool:
+def _looks_like_tag(word: str, hosts: Sequence[_Row]) -> bool:
     """Return whether a word is about a tag in use. `role=wbe` is a typo, but a new `version=42` is text."""
     try:
         term = parse_tag_term(word.partition(",")[0])  # as in `role=web,zone=a1`
@@ -113,12 +140,12 @@ def _looks_like_tag(word: str, hosts: Sequence[MemberRow]) -> bool:
     return bool(term.select(hosts)) or not any(map(str.isdigit, term.value))
 
 
-def _find_named(word: str, hosts: Sequence[MemberRow]) -> list[MemberRow]:
+def _find_named(word: str, hosts: Sequence[_Row]) -> list[_Row]:
     """Return the hosts that a word such as `web-1:` or `web-1,web-2` names.
 
     A number is not a port here, and mere punctuation, such as `***` or `*.*`, is no pattern.
     """
-    parts = normalize_text(word).removesuffix(":").split(",")
+    parts = normalize_text(word).rstrip(":;.").split(",")
     names = [part for part in parts if any(map(str.isalnum, part)) and not part.isdigit()]
     return [host for name in names for host in select_named(hosts, name)]
 

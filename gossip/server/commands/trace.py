@@ -93,19 +93,15 @@ def format_event_text(event: events.Event, address: Address, wall: float) -> str
     details = (_format_field(field, value, address) for field, value in as_text.event_fields(event).items())
     text = ", ".join(filter(None, details))
     clock = strftime("%H:%M:%S", localtime(wall))
-    title = _TITLES.get(_event_name(event), _event_name(event).replace("_", " "))
+    title = _TITLES.get(event.log_name, event.log_name.replace("_", " "))
     return f"{clock}  {title:{_NAME_WIDTH}}  {text}".rstrip()
 
 
 def format_event_json(event: events.Event, wall: float, own: Address) -> str:
     """Format an event as one JSON object with the keys of the log. Fields that are None are omitted."""
     at = f"{datetime.fromtimestamp(wall, UTC):%Y-%m-%dT%H:%M:%S.%f}Z"
-    head = {"ts": at, "level": events.get_log_level(event), "event": _event_name(event), "node": str(own)}
+    head = {"ts": at, "level": events.get_log_level(event), "event": event.log_name, "node": str(own)}
     return as_json.encode_line(head | events.to_json_fields(event))
-
-
-def _event_name(event: events.Event) -> str:
-    return event.log_name
 
 
 def _format_field(field: str, value: object, address: Address) -> str:

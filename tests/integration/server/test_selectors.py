@@ -33,7 +33,6 @@ from tests.support.processes import ROOT
 from tests.support.rows import decode_view
 from tests.support.selections import (
     BY_STATE,
-    BY_STATE_IN_COMMANDS,
     BY_TAG,
     HOSTS,
     HOSTS_IN_STATES,
@@ -51,7 +50,9 @@ def as_options(words):
 
 
 def list_names(node, line):
-    return " ".join(sorted(row["name"] for row in json.loads(run_command(node, f"{line} --json").lines[0])))
+    """Return the names that a command lists, or "" if it refuses."""
+    result = run_command(node, f"{line} --json")
+    return " ".join(sorted(row["name"] for row in json.loads(result.lines[0]))) if result.ok else ""
 
 
 def members(words):
@@ -188,10 +189,44 @@ def test_a_word_without_effect_is_reported(words, note, capsys):
     assert note in capsys.readouterr().err
 
 
-def test_overlapping_patterns_keep_their_released_result_with_a_note():
-    assert members("web-* *-1") == "web-1"
-    assert run_command(build_node(), "members web-* *-1").hint.startswith("roll may select more")
-    assert run_command(build_node(), "members web-* healthy").hint == ""
+_NAME_WORDS = ("web-1", "web-2", "web-9", "web-*", "*-1", "10.0.*", "5009", "web", "db", "b-", "cache")
+_TAG_WORDS = ("role=web", "role=w*", "role=*b", "role!=db", "zone=", "zone!=", "zone=a")
+_WORDS = st.sampled_from([*_NAME_WORDS, *_TAG_WORDS, "healthy", "dead", "http"])
+
+
+@given(st.lists(_WORDS, min_size=1, max_size=4).map(" ".join))
+def test_a_command_acts_on_the_hosts_that_members_lists_or_refuses(words):
+    listed = members(words)
+    assert watch(words) == listed
+    assert roll(words) in ("", listed)
+    if retired := retire(words):
+        assert retired == list_names(build_node([], DEAD), f"members {words}")
+
+
+@pytest.mark.parametrize("words", ["web-1 web-2 healthy", "db-1 web", "web-1 cache"])
+def test_roll_refuses_a_word_that_only_a_list_understands(words, capsys):
+    assert roll(words) == ""
+    assert f"no member is named {words.split()[-1]}" in capsys.readouterr().err
+
+
+def test_retire_refuses_overlapping_values_of_a_tag():
+    node = build_node([], DEAD)
+    assert "overlap" in run_command(node, "retire role=*b role=w*").lines[0]
+    assert not node.sent
+
+
+def test_a_literal_tag_is_literal_in_every_command():
+    hosts = [replace(HOSTS[0], tags={"role": "w*"}), *HOSTS[1:]]
+    node = build_node(hosts)
+    assert list_names(node, "members role=w*") == watch("role=w*", node) == "lb-1"
+    node = build_node([], [replace(DEAD[0], tags={"role": "w*"}), *DEAD[1:]])
+    run_command(node, "retire role=w*")
+    assert [query[1] for query in node.sent] == [DEAD[0].address]
+
+
+def test_an_option_does_not_change_what_a_word_means():
+    node = build_node([replace(HOSTS[0], name="db-10")], [DEAD[3]])
+    assert list_names(node, "members --alive db-1") == ""
 
 
 @pytest.mark.parametrize("words", ["role=web", "role=w*", "role=web role=cache"])
@@ -234,7 +269,7 @@ def test_a_literal_tag_stays_literal_while_its_host_is_down():
     assert node.sent[0][2].select(HOSTS) == []
 
 
-@pytest.mark.parametrize(("words", "names"), BY_STATE_IN_COMMANDS.items())
+@pytest.mark.parametrize(("words", "names"), BY_STATE.items())
 def test_a_state_selects_exactly_its_hosts(words, names):
     node = build_node_with_states()
     assert list_names(node, f"members {words}") == watch(words, node) == names
@@ -250,8 +285,8 @@ def test_status_keeps_the_released_keys_for_misbehaving_hosts():
     assert not health.keys() & {"misbehaving", "blacklisted"}
 
 
-@pytest.mark.parametrize("word", ["banned", "ban", "false", "blacklisted", "misbehaving"])
-def test_history_finds_a_ban_by_its_former_words_too(word):
+@pytest.mark.parametrize("word", ["banned", "blacklisted", "misbehaving"])
+def test_history_finds_a_ban_by_each_of_its_words(word):
     node = build_node()
     node.history.append("misbehaving", HOSTS[1].entry.address, 1000.0)
     node.history.append("dead", HOSTS[2].entry.address, 1000.0)
@@ -280,19 +315,19 @@ def test_every_printed_state_is_tested_completed_and_documented():
             assert word in [each.text for each in complete_line(build_node(), f"{start} {word[:3]}")]
 
 
-@pytest.mark.parametrize("name", ["dead", "deadline-1", "mq-dead"])
-def test_a_name_that_looks_like_a_state_still_selects_its_host(name):
-    node = build_node([HOSTS[0], replace(HOSTS[1], name=name)], [DEAD[2]])
-    assert list_names(node, "members dead") == name
+def test_only_a_whole_name_takes_the_place_of_a_state():
+    node = build_node([HOSTS[0], replace(HOSTS[1], name="mq-dead")], [DEAD[2]])
+    assert list_names(node, "members dead") == watch("dead", node) == "web-2"
+    node = build_node([HOSTS[0], replace(HOSTS[1], name="dead")], [DEAD[2]])
+    assert list_names(node, "members dead") == watch("dead", node) == "dead"
     assert "does not select by health" in run_command(node, "members dead").warning
-    assert watch("dead", node) == f"{name} web-2"
 
 
 @given(
     known=st.sampled_from([host.name for host in HOSTS_IN_STATES]),
     unknown=st.sampled_from(["db-1", "cache", "db.example.org", "db-*", "10.9.9.9", "fd00::9", "6001"]),
     conditions=st.lists(
-        st.sampled_from([*sorted(STATE_WORDS), "http", "dra", "zone!=a", "queue=dead", "mq-2"]), max_size=3
+        st.sampled_from([*sorted(STATE_WORDS), "http", "zone!=a", "queue=dead", "mq-2"]), max_size=3
     ),
     position=st.integers(0, 3),
 )
@@ -300,7 +335,7 @@ def test_a_question_about_health_never_passes_for_an_unknown_host(known, unknown
     node = build_node_with_states()
     node.history = [HistoryEntry(0, "dead", host.entry.address, host.name) for host in HOSTS_IN_STATES]
 
-    follows_state = not {*STATE_WORDS, "dra"}.isdisjoint(conditions[:position])
+    follows_state = not STATE_WORDS.isdisjoint(conditions[:position])
     is_about_trouble = HEALTHY_WORDS.isdisjoint(conditions) and (follows_state or "http" in conditions)
     with_unknown, with_known = (
         " ".join([*conditions[:position], name, *conditions[position:]]) for name in (unknown, known)
@@ -320,7 +355,7 @@ def test_a_question_about_health_never_passes_for_an_unknown_host(known, unknown
 @given(
     hosts=st.sampled_from(["", "*", "zone!=a"]),
     first=st.sampled_from(["http", "quota", "dead", "drained", "suspect"]),
-    others=st.lists(st.sampled_from(["http", "quota", "disk", "dead", "left", "drained", "sus"]), max_size=3),
+    others=st.lists(st.sampled_from(["http", "quota", "disk", "dead", "left", "drained"]), max_size=3),
 )
 def test_a_question_about_trouble_lists_the_hosts_of_each_word(hosts, first, others):
     node = build_node_with_states()
@@ -377,8 +412,8 @@ def test_an_unknown_word_is_reported_if_one_of_several_problems_exists(options):
         assert run_command(node, f"members {words} {options}").warning == "no member matches disk"
     assert list_names(node, "members disk dead") == ""
     warning = run_command(node, f"members disk dead {options}").warning
-    assert warning.startswith("no member matches disk; add '*'")
-    for words in ("dead disk", "disk dead '*'", "disk dead --name '*'"):
+    assert warning == "no member matches disk"
+    for words in ("dead disk", "'*' disk dead", "failed dead"):
         assert list_names(node, f"members {words}") == "lost off"
     for words in ("db-1 healthy", "disk cert", "plain http"):
         assert run_command(node, f"members {words} {options}").warning == ""
@@ -388,7 +423,6 @@ def test_a_group_stays_listed_while_another_group_is_down():
     node = build_node(HOSTS[:3], [DEAD[3]])
     line = "members --alive web db healthy"
     assert list_names(node, line) == watch("web cache healthy", node) == "web-1 web-2"
-    assert run_command(node, line).warning == "no member matches db"
 
 
 def test_checks_are_alternatives_while_one_after_the_other_fails():
@@ -411,7 +445,7 @@ def test_a_check_is_no_alternative_to_healthy_or_unhealthy():
     for state in ("unhealthy", "failing"):
         assert list_names(node, f"members db {state}") == ""
         assert list_names(node, f"members db http {state}") == "web-2"
-        assert run_command(node, f"members web cache {state}").warning == "no member matches cache"
+        assert "cache is no health word" in run_command(node, f"members web cache {state}").lines[0]
 
 
 def test_the_name_option_waits_for_exactly_one_host():
@@ -431,14 +465,6 @@ def test_history_takes_states_as_alternatives():
     assert "no changes that match" in run_command(node, "history cache dead").lines[0]
 
 
-def test_an_empty_list_says_what_it_covered_only_at_a_terminal():
-    result = run_command(build_node(), "members failed")
-    assert (result.lines, result.warning) == (("no member matches",), "")
-    assert result.hint.startswith("searched 4 hosts that this node knows, taking failed for a name or check")
-    assert "separate words" in run_command(build_node(), ["members", "role=web|db"]).hint
-    assert run_command(build_node(), "members --health misbehaving").hint.endswith("type members distrusted")
-
-
 @pytest.mark.parametrize("value", ["db|lb", "(db|lb)", "^(db|lb)$", "d.*|l.*"])
 def test_commands_that_act_refuse_alternatives_as_serf_writes_them(value, follow):
     word = f"role!={value}"
@@ -448,7 +474,7 @@ def test_commands_that_act_refuse_alternatives_as_serf_writes_them(value, follow
     assert not node.sent and roll(word) == ""
     with pytest.raises(TemplateError, match="excludes no member"):
         follow(word)
-    assert run_command(node, ["members", word]).warning == f"{word} excludes no member"
+    assert "excludes no member" in run_command(node, ["members", word]).lines[0]
 
 
 def test_a_value_with_a_bar_can_be_excluded_even_while_its_host_is_down(follow):

@@ -274,7 +274,7 @@ def test_a_tag_may_be_named_like_a_property_of_every_object(page: Page) -> None:
 
 @pytest.mark.parametrize("page", [_EXAMPLE_HOSTS], indirect=True)
 def test_the_filter_selects_as_the_commands_do_and_still_searches_the_text(page: Page) -> None:
-    searches = [("WEB zone=B", "web-2"), ("role=w", "web-1 web-2"), ("web dead", ""), ("(*[", "")]
+    searches = [("WEB zone=B", "web-2"), ("web dead", ""), ("(*[", "")]
     searches += [(f"web {word}", "") for word in ("failing", "timeout", "1.9")]
     searches += [("web-1 web-9", "web-1"), ("web-1 cache-*", "web-1"), ("web-1 ok", "web-1")]
     for words, names in [*list_selections("web"), *searches, ("lb db healthy", "db-1 lb-1")]:
@@ -282,28 +282,15 @@ def test_the_filter_selects_as_the_commands_do_and_still_searches_the_text(page:
         assert sorted(page.locator("tbody tr[id] th").all_text_contents()) == names.split(), words
 
 
-@pytest.mark.parametrize(
-    ("typed", "text", "word"), [("ban", "blacklisted", "banned"), ("distr", "misbehaving", "distrusted")]
-)
-def test_the_filter_still_takes_an_abbreviation_of_a_former_word(page, typed, text, word):
-    host = {"name": "web-1", "address": "10.0.0.1:5001", "tags": {}, "note": ""}
-    liar = host | {"health_text": text, "health_words": [word]}
-    other = host | {"name": "web-2", "health_text": "healthy", "health_words": ["healthy"]}
-    select = "async ([hosts, word]) => (await import('/page/selector.js')).selectHosts(hosts, [word])"
-    assert page.evaluate(select, [[liar, other], typed]) == [liar]
-
-
 @pytest.mark.parametrize("page", [_WITH_NOTES], indirect=True)
-def test_a_state_that_no_host_is_in_is_searched_for_in_the_reasons(page: Page) -> None:
+def test_only_words_that_select_nobody_are_searched_for_in_the_reasons(page: Page) -> None:
     searches = {
-        "unreachable": "db-1 web-1",
-        "web unreachable": "web-1",
-        "web-* unreachable": "web-1",
-        "zone!=z1 dead unreachable": "db-1 web-1",
-        "blocked": "blocked-ads mq-1",
-        "dead": "",
+        "unreachable": "",
+        "upstream unreachable": "web-1",
+        "web deadline": "web-2",
         "cache unreachable": "",
         "healthy": "blocked-ads healthy-eating",
+        "api healthy": "",
         "web-2 ok": "",
     }
     for words, names in searches.items():
@@ -320,8 +307,7 @@ def test_healthy_is_never_searched_for_in_the_reasons(page: Page) -> None:
 
 @pytest.mark.parametrize("page", [_ALL_STATES], indirect=True)
 def test_a_state_selects_exactly_its_hosts(page: Page) -> None:
-    by_state = BY_STATE | {"misbehaving": "evil liar"}  # the page also finds the word that it shows
-    for words, names in [*by_state.items(), ("left for repair", "idle")]:
+    for words, names in [*BY_STATE.items(), ("for repair", "idle")]:
         page.fill("#filter", words)
         assert sorted(page.locator("tbody tr[id] th").all_text_contents()) == names.split(), words
     page.fill("#filter", "left")

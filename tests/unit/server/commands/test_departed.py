@@ -87,16 +87,3 @@ def test_retire_skips_live_and_banned_hosts(node: FakeNodeApi) -> None:
     assert [text for _, text, *_ in node.sent] == [str(nth_address(1))]
     assert run_command(node, "retire db-*").lines == ("no dead or departed host matches db-*",)
     assert run_command(node, "retire").is_usage_error
-
-
-def test_retire_sends_single_addresses_to_a_node_that_refuses_a_list(node: FakeNodeApi) -> None:
-    forgotten = []
-
-    def ask_older_release(name, text, tags, timeout_s, on_response, only=None) -> None:
-        forgotten.extend([] if " " in text else [text])
-        outcome = ("", "still reaches it") if " " in text else ("forgotten", "")
-        on_response(QueryResponse(PEER, "", *outcome, 0.0))
-
-    node.ask = ask_older_release
-    assert run_command(node, "retire role=db").lines == ("1 of 1 node forgot 8 hosts",)
-    assert forgotten == [str(nth_address(number)) for number in range(200, 208)]

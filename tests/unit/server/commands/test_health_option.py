@@ -8,7 +8,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from gossip.common.presentation.health_words import STATE_WORDS
-from gossip.core.wire.health_tags import FailingCheck
+from gossip.core.views.models import HistoryEntry
+from gossip.core.wire.health_tags import OTHER_CHECKS, FailingCheck
 from gossip.server.commands.line_completion import complete_line
 from gossip.server.commands.registry import run_command
 from tests.support.selections import BY_STATE, HOSTS, HOSTS_IN_STATES, build_node, build_node_with_states
@@ -25,17 +26,46 @@ def test_a_word_selects_exactly_its_hosts(word):
     assert list_names(build_node_with_states(), f"--health {word}") == BY_STATE[word].split()
 
 
-@pytest.mark.parametrize("word", ["broker", "htt", "dra", "disk", "health", "healthz"])
-def test_names_abbreviations_and_passing_checks_select_nobody(word):
-    assert list_names(build_node_with_states(), f"--health {word}") == []
+@pytest.mark.parametrize("word", ["web-1", "htt", "disk", "health", "healthz"])
+def test_the_check_of_another_host_selects_nobody_while_all_is_well(word):
+    assert list_names(build_node(), f"--health {word}") == []
+
+
+@pytest.mark.parametrize("word", ["failed", "down", "DEAD", "daed", "kaputt"])
+@pytest.mark.parametrize("option", ["--health", ""])
+def test_an_unknown_word_never_reports_that_all_is_well(option, word):
+    dead = replace(HOSTS[1], status="dead", blacklisted="refused")
+    node = build_node(HOSTS[:1], [dead])
+    result = run_command(node, f"members {option} {word} --json")
+    assert not result.ok and f"{word} is no health word" in result.lines[0]
+    assert run_command(node, f"members --tag role=lb {option} {word}").ok
+    node.config.live.current = replace(node.config.current, checks={word: "exec:true"})
+    assert list_names(node, f"{option} {word}") == []
+
+
+def test_a_check_that_has_failed_recently_is_known():
+    node = build_node_with_states()
+    node.history = [HistoryEntry(0, "ill", HOSTS[1].entry.address, failing={"disk": "full"})]
+    assert list_names(node, "--health disk") == []
+
+
+@pytest.mark.parametrize(
+    "fields", [{"more_failing": 1}, {"failing": (FailingCheck(OTHER_CHECKS, 1, "", ("http",)),)}]
+)
+def test_a_host_that_cannot_name_its_failing_checks_may_fail_any(fields):
+    node = build_node([HOSTS[0], replace(HOSTS[1], unhealthy_reason="fails", **fields)])
+    assert list_names(node, "--health disk") == ["web-1"]
+    assert list_names(node, "--health dead") == []
 
 
 @given(st.lists(st.sampled_from([*sorted(STATE_WORDS), "http", "quota", "disk"]), min_size=1, max_size=3))
-def test_values_are_alternatives_and_each_host_is_judged_alone(words):
+def test_values_are_alternatives(words):
     hosts = [*HOSTS_IN_STATES, replace(HOSTS[2], name="dead"), replace(HOSTS[3], name="http-1")]
     options = [f"--health={word}" for word in words]
-    alone = {name for host in hosts for option in options for name in list_names(build_node([host]), option)}
-    assert list_names(build_node(hosts), " ".join(options)) == sorted(alone)
+    node = build_node(hosts)
+    node.config.live.current = replace(node.config.current, checks={"disk": "exec:true"})
+    alone = [name for option in options for name in list_names(node, option)]
+    assert {*list_names(node, " ".join(options))} == {*alone}
 
 
 def test_a_script_waits_until_its_host_has_joined_and_is_healthy():
@@ -59,11 +89,14 @@ def test_a_script_waits_until_its_host_has_joined_and_is_healthy():
         ("--json", "one exact word"),
         ("unhealty", "did you mean unhealthy?"),
         ("DEAD", "did you mean dead?"),
+        ("unsteady", "did you mean flapping?"),
+        ("quotas", "did you mean quota?"),
     ],
 )
-def test_a_typo_is_reported_unless_a_check_has_that_name(word, advice):
+def test_a_typo_is_refused_unless_a_check_has_that_name(word, advice):
     node = build_node_with_states()
-    assert advice in run_command(node, ["members", "--health", word]).warning
+    result = run_command(node, ["members", "--health", word])
+    assert not result.ok and advice in result.lines[0]
     node.config.live.current = replace(node.config.current, checks={word: "exec:true"})
     assert list_names(node, f"--health {word}") == []
 

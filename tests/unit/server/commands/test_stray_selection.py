@@ -2,8 +2,10 @@
 
 import pytest
 from msgspec import to_builtins
+from msgspec.structs import replace
 
 from gossip.common.control.rows import MemberRow
+from gossip.ops.deploy.roll_plan import DRAIN_REASON
 from gossip.server.commands.registry import run_command
 from gossip.server.commands.stray_selection import explain_stray_selection
 from tests.support.selections import HOSTS, build_node
@@ -16,19 +18,12 @@ def explain(line):
 @pytest.mark.parametrize(
     ("line", "intended"),
     [
-        ("drain web-1 kernel upgrade", "gossipd drain kernel upgrade"),
-        ("drain web-1,web-2: disk", "gossipd drain disk"),
-        ("drain lb-1 web-1", "gossipd drain"),
-        ("drain web-*", "gossipd drain"),
-        ("drain =x,db-1", "gossipd drain"),
-        ("drain 10.0.0.3", "gossipd drain"),
         ("drain disk role!=lb", "gossipd drain disk"),
         ("event deploy v42 role=web", "event deploy v42 --tag role=web"),
         ("event role=web deploy", "event deploy --tag role=web"),
         ("event deploy role=wbe", "event deploy --tag role=wbe"),
         ("event deploy --tag role=web zone=a", "event deploy --tag role=web --tag zone=a"),
         ("event deploy role=web,zone=a1", "event deploy --tag role=web,zone=a1"),
-        ("drain lb-1 role=web disk", "gossipd drain disk"),
         ("event deploy web-1", "event deploy --tag KEY=VALUE"),
         ("ask df -h web-1 --json", "ask df -h --json --to web-1"),
         ("ask web-1 uptime", "ask uptime --to web-1"),
@@ -64,6 +59,55 @@ def test_a_selection_is_refused_with_the_right_command_and_a_way_to_insist(line,
 )
 def test_ordinary_text_is_accepted(line):
     assert explain(line) == []
+    if line.startswith("drain"):
+        assert run_command(build_draining_node(), line).ok
+
+
+def build_draining_node():
+    """Return lb-1, with a list of the reasons for which it was drained."""
+    others = [replace(HOSTS[2], name=name) for name in ("gossipd", "big iron")]
+    members = [*HOSTS[:3], *others]
+    node = build_node(members, [replace(HOSTS[3], status="dead", blacklisted="refused")])
+    node.reasons = []
+
+    def drain(reason):
+        node.reasons.append(reason)
+        members[0] = replace(members[0], drained=reason)
+
+    node.drain = drain
+    return node
+
+
+@pytest.mark.parametrize(
+    "reason",
+    [
+        "web-1 kernel upgrade",
+        "-- 'web-1 kernel upgrade'",
+        "WEB-1.example.org reboot",
+        "web-1,web-2: disk",
+        "lb-1 web-1",
+        "lb-1 role=web disk",
+        "db-1 is dead",
+        "big iron gets a disk",
+        "web-*",
+        "*-1",
+        "*",
+        "10.0.0.3",
+        "10.0.0.3:5002 disk",
+        "role=web",
+        "role=wbe",
+        "role!=db disk",
+    ],
+)
+def test_the_node_refuses_a_reason_that_begins_with_a_selection(reason):
+    node = build_draining_node()
+    result = run_command(node, f"drain {reason}")
+    assert not result.ok and result.lines[0].startswith("drain applies only to")
+    assert node.reasons == []
+
+
+def test_roll_can_drain_beside_a_host_named_gossipd():
+    assert run_command(build_draining_node(), ["drain", DRAIN_REASON]).ok
 
 
 def test_a_script_may_send_a_selection_as_text():
