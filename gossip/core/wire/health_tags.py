@@ -259,11 +259,13 @@ def _add_reasons(
     gets less than it has in `sizes`: an operator's note on a drain stays whole if it fits.
     """
     names = [check.name for check in (*failure.failing, *failure.starting)[:named]]
-    for size in _REASON_SIZES:
+
+    def encode_all(size: int) -> dict[str, str]:
         wanted = {name: max(size, sizes.get(name, 0)) for name in (*sizes, *names)}
-        table = {FAILING_TAG: _encode_failing_tag(failure, named, wanted)}
-        if fits(complete := _encode_summary(failure, size) | table):
-            return complete
+        return _encode_summary(failure, size) | {FAILING_TAG: _encode_failing_tag(failure, named, wanted)}
+
+    if complete := _encode_longest(_REASON_SIZES, encode_all, fits):
+        return complete
     tags = _add_summary(failure, tags, _MIN_REASON_CHARS, fits)
     for name in names:
         wanted = sizes | {name: _MIN_REASON_CHARS}
@@ -280,8 +282,14 @@ def _add_summary(failure: HealthFailure, tags: dict[str, str], limit: int, fits:
     if failure.drained is not None and FAILING_TAG not in tags:
         # Peers then take all that follows for the drain's reason.
         limit = min(limit, len(f"{_DRAINED}: {failure.drained}"))
-    candidates = (tags | _encode_summary(failure, size) for size in range(limit, len(_DRAINED) - 1, -4))
-    return next(filter(fits, candidates), tags)
+    sizes = range(limit, len(_DRAINED) - 1, -4)
+    return _encode_longest(sizes, lambda size: tags | _encode_summary(failure, size), fits) or tags
+
+
+def _encode_longest(sizes: range, encode: Callable[[int], dict[str, str]], fits: _Fits) -> dict[str, str]:
+    """Return the encoding for the first of the descending `sizes` that fits, or no tags."""
+    index = bisect_left(sizes, True, key=lambda size: fits(encode(size)))
+    return encode(sizes[index]) if index < len(sizes) else {}
 
 
 def _encode_summary(failure: HealthFailure, size: int) -> dict[str, str]:
