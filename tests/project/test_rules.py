@@ -115,6 +115,7 @@ CORE_MAY_IMPORT = {
     "msgspec",  # for fast value classes; it does no I/O
     "__future__",
     "base64",
+    "bisect",
     "collections",
     "dataclasses",
     "enum",

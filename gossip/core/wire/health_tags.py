@@ -258,7 +258,8 @@ def _add_reasons(
     takes nine bytes, so a summary that took its room first would leave none for any reason. But no reason
     gets less than it has in `sizes`: an operator's note on a drain stays whole if it fits.
     """
-    names = [check.name for check in (*failure.failing, *failure.starting)[:named]]
+    checks = (*failure.failing, *failure.starting)[:named]
+    names = [check.name for check in checks]
 
     def encode_all(size: int) -> dict[str, str]:
         wanted = {name: max(size, sizes.get(name, 0)) for name in (*sizes, *names)}
@@ -267,13 +268,17 @@ def _add_reasons(
     if complete := _encode_longest(_REASON_SIZES, encode_all, fits):
         return complete
     tags = _add_summary(failure, tags, _MIN_REASON_CHARS, fits)
-    for name in names:
-        wanted = sizes | {name: _MIN_REASON_CHARS}
+    too_long = set()  # checks that fail together mostly share their reason
+    for check in checks:
+        if check.why in too_long:
+            continue
+        wanted = sizes | {check.name: _MIN_REASON_CHARS}
         table = {FAILING_TAG: _encode_failing_tag(failure, named, wanted)}
-        if not fits(tags | table):
-            break
-        tags = tags | table
-        sizes = wanted
+        if fits(tags | table):
+            tags = tags | table
+            sizes = wanted
+        else:
+            too_long.add(check.why)
     return tags
 
 
