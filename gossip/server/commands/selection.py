@@ -74,13 +74,16 @@ def list_members(
     found = _filter_by_health(_filter_by_health(candidates, conditions), health)
     if not HEALTHY_WORDS.isdisjoint([*conditions, *health]) and not found:
         return [], ""  # a script is waiting for a host, and takes an empty list for bad news
-    guesses = [*filter(str.isalpha, conditions)]  # a word such as `db-1` is no attempt at a health word
+    # A bare word may also be a group of hosts that is empty now, so it counts only if it resembles a state.
+    guesses = [word for word in conditions if suggest_health_word(word, ())]
     warnings = _review_health_words([*guesses, *health], checks, candidates, is_empty=not found)
     for word in STATE_WORDS.intersection(selector.names):
         warnings.append(f"{word} is a host's name, so it does not select by health; use --health {word}")
     if found or conditions:
-        unknown = [word for word in conditions if found and word not in STATE_WORDS | checks]
-        idle = selector._replace(names=(*selector.names, *unknown))
+        idle = selector
+        if found or _filter_by_health(candidates, [*_TROUBLE]):
+            unknown = [word for word in conditions if word not in STATE_WORDS | checks]
+            idle = selector._replace(names=(*selector.names, *unknown))
         warnings.append(idle.describe_idle_words(everyone, allow_parts=True))
     return found, "; ".join(filter(None, warnings))
 

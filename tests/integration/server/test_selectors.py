@@ -50,9 +50,7 @@ def as_options(words):
 
 
 def list_names(node, line):
-    """Return the names that a command lists, or "" if it refuses."""
-    result = run_command(node, f"{line} --json")
-    return " ".join(sorted(row["name"] for row in json.loads(result.lines[0]))) if result.ok else ""
+    return " ".join(sorted(row["name"] for row in json.loads(run_command(node, f"{line} --json").lines[0])))
 
 
 def members(words):
@@ -415,7 +413,7 @@ def test_an_unknown_word_is_reported_if_one_of_several_problems_exists(options):
     assert warning == "no member matches disk"
     for words in ("dead disk", "'*' disk dead", "failed dead"):
         assert list_names(node, f"members {words}") == "lost off"
-    for words in ("db-1 healthy", "disk cert", "plain http"):
+    for words in ("db-1 healthy", "plain disk cert", "plain http"):
         assert run_command(node, f"members {words} {options}").warning == ""
 
 
@@ -445,7 +443,7 @@ def test_a_check_is_no_alternative_to_healthy_or_unhealthy():
     for state in ("unhealthy", "failing"):
         assert list_names(node, f"members db {state}") == ""
         assert list_names(node, f"members db http {state}") == "web-2"
-        assert "cache is no health word" in run_command(node, f"members web cache {state}").lines[0]
+        assert run_command(node, f"members web cache {state}").warning == "no member matches cache"
 
 
 def test_the_name_option_waits_for_exactly_one_host():

@@ -1,6 +1,7 @@
 """`members --health` selects by state or failing check, without guesses."""
 
 import json
+from itertools import product
 
 import pytest
 from hypothesis import given
@@ -31,8 +32,10 @@ def test_the_check_of_another_host_selects_nobody_while_all_is_well(word):
     assert list_names(build_node(), f"--health {word}") == []
 
 
-@pytest.mark.parametrize("word", ["failed", "down", "DEAD", "daed", "kaputt"])
-@pytest.mark.parametrize("option", ["--health", ""])
+@pytest.mark.parametrize(
+    ("option", "word"),
+    [*product(["--health", ""], ["failed", "down", "DEAD", "deead"]), ("--health", "kaputt")],
+)
 def test_an_unknown_word_never_reports_that_all_is_well(option, word):
     dead = replace(HOSTS[1], status="dead", blacklisted="refused")
     node = build_node(HOSTS[:1], [dead])
@@ -41,6 +44,11 @@ def test_an_unknown_word_never_reports_that_all_is_well(option, word):
     assert run_command(node, f"members --tag role=lb {option} {word}").ok
     node.config.live.current = replace(node.config.current, checks={word: "exec:true"})
     assert list_names(node, f"{option} {word}") == []
+
+
+def test_a_bare_word_may_be_a_group_without_hosts():
+    result = run_command(build_node_with_states(), "members cache --json")
+    assert (result.ok, result.lines, result.warning) == (True, ("[]",), "no member matches cache")
 
 
 def test_a_check_that_has_failed_recently_is_known():

@@ -73,7 +73,7 @@ def _addresses(fake_node: FakeNodeApi, line: str) -> list[str]:
         ("members --suspect", [FAR]),
         ("members healthy", [OWN, PEER]),
         ("members ok", [OWN, PEER]),
-        ("members --alive health", []),
+        ("members health", []),
         ("members --gone", [LOST]),
         ("members --state 7 --gone --sort age", [LOST]),
         ("members --state 6 --gone", []),
