@@ -1,17 +1,16 @@
 """A host's health, as a value and as two tags in the node's record (PROTOCOL.md, section 2).
 
-`gossipd.ill` holds the start time and a summary, which is all that older versions read. `gossipd.failing`
-holds a row per failing health check: `name,seconds after the start,reason`, separated by `;`. A row without a
-name gives the drain reason, and a bare number counts checks that did not fit.
+`gossipd.ill` holds the start time and a summary, which is all that a nearly full record has room for.
+`gossipd.failing` holds a row per failing health check: `name,seconds after the start,reason`, separated by
+`;`. A row without a name gives the drain reason, and a bare number counts checks that did not fit.
 
 A row with the fourth field `starting` names a check that has not passed since the node started; without a
-name, it stands for such checks that did not fit. Older versions skip these rows. If no other row remains,
-they read the summary, which then begins with `drained`, so they omit the host and send no alert. They also
-skip the row `,restarted`, which says that only gossipd has restarted, and not the host.
+name, it stands for such checks that did not fit. The summary of a host that is only starting begins with
+`drained`, so that a peer that gets no rows omits the host and sends no alert. The row `,restarted` says that
+only gossipd has restarted, and not the host.
 
-The row `,affects,redis,role=cache` limits the check in the preceding row to those services. Older versions
-skip it, and omit the whole host. They also skip the row of a check that affects nothing, whose fourth field
-is `advisory`. If only such checks fail, `gossipd.ill` is absent, so older versions keep the host in service.
+The row `,affects,redis,role=cache` limits the check in the preceding row to those services. A check that
+affects nothing has the fourth field `advisory`. If only such checks fail, `gossipd.ill` is absent.
 
 If the names of limited checks do not fit, one ordinary row called `(other)` stands for them, with the union
 of their scopes. The same goes for the nameless row of starting checks.
@@ -22,7 +21,8 @@ The tag also carries the node's announced problems, which are not part of its he
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Mapping, Sequence
+from bisect import bisect_left
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import product
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote_plus
@@ -77,7 +77,7 @@ class HealthFailure(Struct, frozen=True, array_like=True):
     """
 
     since: int  # when the earliest problem began, in Unix seconds
-    why: str  # a summary of all problems; the only part that older versions read
+    why: str  # a summary of all problems
     failing: tuple[FailingCheck, ...] = ()
     more_failing: int = 0  # how many more checks fail than `failing` lists
     drained: str | None = None  # the operator's reason, possibly ""; None if the host is not drained
@@ -126,14 +126,19 @@ class _Row(NamedTuple):
     scope: tuple[str, ...] | None = None
 
 
+def is_tag_in_scope(name: str, value: str, affects: Iterable[str]) -> bool:
+    """Return whether a check's scope lists a tag, as `NAME` or `NAME=VALUE`. Case is ignored, as in DNS."""
+    forms = (name.lower(), f"{name}={value}".lower())
+    return bool(value) and any(item.lower() in forms for item in affects)
+
+
 def find_unmatched_items(affects: Sequence[str], tags: Collection[tuple[str, str]]) -> list[str]:
-    """Return the items of a check's scope that name none of a host's `tags`. Case is ignored, as in DNS.
+    """Return the items of a check's scope that name none of a host's `tags`.
 
     `role=cache` is no typo on a host of another role if a further item matches, as in a file that several
     hosts share.
     """
-    items = {item.lower() for item in affects}
-    if not any({name.lower(), f"{name}={value}".lower()} & items for name, value in tags):
+    if not any(is_tag_in_scope(name, value, affects) for name, value in tags):
         return [*affects]
     names = {name.lower() for name, _ in tags}
     return [item for item in affects if item.partition("=")[0].lower() not in names]
@@ -209,11 +214,12 @@ def encode_health_tags(failure: HealthFailure, fits: _Fits) -> dict[str, str]:
     Without its scope, a check affects the whole host. The mark of a restart goes after the names, but before
     the scopes and a drain's reason. Return no tags if even the minimal tag does not fit.
     """
-    count = len(failure.failing) + len(failure.starting)
     unmarked = replace(failure, is_restart=False)
+    count = _count_nameable(failure, fits)
     bare = ({FAILING_TAG: _encode_failing_tag(unmarked, named, {})} for named in range(count + 1))
     if not any(fits(minimal_health_tags(failure) | table) for table in bare):
         failure = failure.with_scopes({})
+        count = _count_nameable(failure, fits)
     tags = minimal_health_tags(failure)
     if not fits(tags):
         return {}
@@ -227,6 +233,22 @@ def encode_health_tags(failure: HealthFailure, fits: _Fits) -> dict[str, str]:
     return _add_summary(failure, tags, MAX_REASON_CHARS, fits)
 
 
+def _count_nameable(failure: HealthFailure, fits: _Fits) -> int:
+    """Return the most checks that a record could name, if it needed no other rows.
+
+    A record has room for a few dozen names, and a host may have hundreds of checks, each of which causes a
+    new record when it fails. The exact number cannot be bisected, because naming one more check can shorten
+    the tag: the row `(other)` may go. This bound can, and leaves few numbers to try.
+    """
+    tags = minimal_health_tags(failure)
+    start = 0 if failure.is_advisory else failure.since
+    rows = [_encode_row(check, start, "") for check in failure.failing]
+    rows += [_encode_row(check, start, "", _STARTING) for check in failure.starting]
+    return bisect_left(
+        range(len(rows)), True, key=lambda last: not fits(tags | {FAILING_TAG: ";".join(rows[: last + 1])})
+    )
+
+
 def _add_reasons(
     failure: HealthFailure, tags: dict[str, str], named: int, sizes: dict[str, int], fits: _Fits
 ) -> dict[str, str]:
@@ -236,19 +258,27 @@ def _add_reasons(
     takes nine bytes, so a summary that took its room first would leave none for any reason. But no reason
     gets less than it has in `sizes`: an operator's note on a drain stays whole if it fits.
     """
-    names = [check.name for check in (*failure.failing, *failure.starting)[:named]]
-    for size in _REASON_SIZES:
+    checks = (*failure.failing, *failure.starting)[:named]
+    names = [check.name for check in checks]
+
+    def encode_all(size: int) -> dict[str, str]:
         wanted = {name: max(size, sizes.get(name, 0)) for name in (*sizes, *names)}
-        table = {FAILING_TAG: _encode_failing_tag(failure, named, wanted)}
-        if fits(complete := _encode_summary(failure, size) | table):
-            return complete
+        return _encode_summary(failure, size) | {FAILING_TAG: _encode_failing_tag(failure, named, wanted)}
+
+    if complete := _encode_longest(_REASON_SIZES, encode_all, fits):
+        return complete
     tags = _add_summary(failure, tags, _MIN_REASON_CHARS, fits)
-    for name in names:
-        wanted = sizes | {name: _MIN_REASON_CHARS}
+    too_long = set()  # checks that fail together mostly share their reason
+    for check in checks:
+        if check.why in too_long:
+            continue
+        wanted = sizes | {check.name: _MIN_REASON_CHARS}
         table = {FAILING_TAG: _encode_failing_tag(failure, named, wanted)}
         if fits(tags | table):
             tags = tags | table
             sizes = wanted
+        else:
+            too_long.add(check.why)
     return tags
 
 
@@ -257,8 +287,14 @@ def _add_summary(failure: HealthFailure, tags: dict[str, str], limit: int, fits:
     if failure.drained is not None and FAILING_TAG not in tags:
         # Peers then take all that follows for the drain's reason.
         limit = min(limit, len(f"{_DRAINED}: {failure.drained}"))
-    candidates = (tags | _encode_summary(failure, size) for size in range(limit, len(_DRAINED) - 1, -4))
-    return next(filter(fits, candidates), tags)
+    sizes = range(limit, len(_DRAINED) - 1, -4)
+    return _encode_longest(sizes, lambda size: tags | _encode_summary(failure, size), fits) or tags
+
+
+def _encode_longest(sizes: range, encode: Callable[[int], dict[str, str]], fits: _Fits) -> dict[str, str]:
+    """Return the encoding for the first of the descending `sizes` that fits, or no tags."""
+    index = bisect_left(sizes, True, key=lambda size: fits(encode(size)))
+    return encode(sizes[index]) if index < len(sizes) else {}
 
 
 def _encode_summary(failure: HealthFailure, size: int) -> dict[str, str]:
@@ -270,7 +306,9 @@ def _encode_summary(failure: HealthFailure, size: int) -> dict[str, str]:
         return {}
     summary = f"{_DRAINED}: {failure.why}" if failure.is_only_starting else failure.why
     summary = printable(normalize_text(summary))
-    for why in (*(check.why for check in (*failure.failing, *failure.starting)), failure.drained or ""):
+    # Each check takes several characters, so the reason of a later one would begin beyond `size`.
+    checks = (*failure.failing[:size], *failure.starting[:size])
+    for why in dict.fromkeys([*(check.why for check in checks), failure.drained or ""]):
         reason = printable(normalize_text(why))
         head = summary.removesuffix(reason)
         if head != summary and size - len(head) >= _MIN_REASON_CHARS:
@@ -288,12 +326,7 @@ def _encode_failing_tag(failure: HealthFailure, named: int, sizes: Mapping[str, 
 
     def encode_row(check: FailingCheck, *flags: str) -> str:
         reason = shorten_reason(normalize_text(check.why), sizes[check.name]) if check.name in sizes else ""
-        row = ",".join([escape_field(check.name), str(check.since - start), escape_field(reason), *flags])
-        if check.affects is None:
-            return row
-        if check.is_advisory:
-            return row if flags else f"{row},{ADVISORY}"
-        return f"{row};{','.join([*_SCOPE_ROW, *map(escape_field, check.affects)])}"
+        return _encode_row(check, start, reason, *flags)
 
     drained = (
         [] if failure.drained is None else [FailingCheck(_DRAIN_ROW_NAME, failure.since, failure.drained)]
@@ -314,6 +347,16 @@ def _encode_failing_tag(failure: HealthFailure, named: int, sizes: Mapping[str, 
     if failure.is_restart:
         rows.append(_RESTART_ROW)
     return ";".join([*rows, *([str(more)] if more else [])])
+
+
+def _encode_row(check: FailingCheck, start: int, reason: str, *flags: str) -> str:
+    """Encode a check's row and, if it is limited to some services, the row of its scope."""
+    row = ",".join([escape_field(check.name), str(check.since - start), escape_field(reason), *flags])
+    if check.affects is None:
+        return row
+    if check.is_advisory:
+        return row if flags else f"{row},{ADVISORY}"
+    return f"{row};{','.join([*_SCOPE_ROW, *map(escape_field, check.affects)])}"
 
 
 def _merge_scopes(checks: Sequence[FailingCheck]) -> tuple[str, ...] | None:
@@ -359,7 +402,7 @@ def parse_health_tags(tags: Mapping[str, str]) -> HealthFailure | None:
         return parse_health_summary(since, reason)
     is_restart = bool(starting) and _RESTART_ROW in tags[FAILING_TAG].split(";")
     failure = HealthFailure(since, reason, tuple(failing), more, drained, tuple(starting), is_restart)
-    if failure.is_only_starting:  # the prefix is for older versions
+    if failure.is_only_starting:  # the prefix is for a record without room for rows
         return replace(failure, why=reason.removeprefix(_DRAINED).lstrip(": ") or _STARTING)
     return failure
 
@@ -394,7 +437,7 @@ def read_advisory_rows(tags: Mapping[str, str]) -> list[FailingCheck]:
 
 
 def parse_health_summary(since: int, why: str) -> HealthFailure:
-    """Parse the summary of a version without `gossipd.failing`.
+    """Parse the summary of a record that has no room for `gossipd.failing`.
 
     Only the first problem is recognised, because its reason may contain any text.
     """
