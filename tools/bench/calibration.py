@@ -1,7 +1,7 @@
 """Compare the readings of `load` with a known truth: `python -m tools.bench.calibration`.
 
-The truth is the delay or the capacity of `known_server.py`. Locust reads the same server as a second opinion:
-it runs the same clients, but has its own scheduling and statistics.
+The truth is the delay, capacity or fault of `known_server.py`. Locust reads the same servers as a second
+opinion: it runs the same clients, but has its own scheduling and statistics.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from importlib.util import find_spec
 from statistics import fmean, quantiles
 from typing import Any, NamedTuple
 
-from gossip.client.subprocesses import GOSSIPD_SCRIPT, gossipd_command
+from gossip.client.subprocesses import GOSSIPD_SCRIPT, gossipd_command, last_line
 from gossip.common.util.terminal import print_lines
 from gossip.lab.load.target import HOST, free_ports
-from tools.bench.known_server import CAPACITY, DELAYS_S, SLOW_S, USUAL_S
+from tools.bench.known_server import CAPACITY, DELAYS_S, PAUSE_S, SLOW_CAPACITY, SLOW_S, USUAL_S
 from tools.bench.rows import BenchRow, Formatter, format_misses, format_ms, format_table, row_with_baseline
 from tools.bench.servers import BenchError, run_helper_process
 
@@ -33,6 +33,17 @@ _format_rate = "{:,.0f} per second".format
 _TOLERANCE = 0.1
 # The last steps of a ramp are 11 % apart.
 _RAMP_TOLERANCE = 0.11
+
+# A server, a tool and its options, and the right exit status. The pausing server's p95 is 3/4 of a pause.
+_VERDICTS = (
+    ("slow", "load", "--rate 200 --clients 4 --duration-s 3 --expect rate>20", 1),
+    ("slow", "load", "--clients 200 --duration-s 1 --timeout-s 3", 1),
+    ("slow", "locust", "--users 200 --spawn-rate 200 --run-time 1 --timeout-s 3", 1),
+    ("pausing", "load", f"--clients 4 --duration-s 5 --expect p95<{PAUSE_S / 2}s", 3),
+    ("pausing", "load", f"--clients 4 --duration-s 5 --expect p95<{PAUSE_S}s", 0),
+    ("tail", "load", "--clients 2 --duration-s 5 --expect p90<150ms", 0),
+    ("tail", "locust", "--users 2 --spawn-rate 2 --run-time 3", 0),
+)
 
 
 class _Reading(NamedTuple):
@@ -64,11 +75,36 @@ def measure(for_s: int = 5, many_clients: int = _MANY_CLIENTS) -> list[BenchRow]
     return rows
 
 
-def measure_ramp(step_s: float = 1.0) -> BenchRow:
+def measure_ramp(step_s: float | None = None, behaviour: str = "capacity") -> BenchRow:
     """Compare the result of a ramp with the server's capacity."""
-    with _run_known_server("capacity") as address:
-        found = _run_load(address, "--ramp", f"--duration-s={step_s}")["kept_up_with"]
-    return _compare("capacity found by `load --ramp`", found, CAPACITY, _format_rate, _RAMP_TOLERANCE)
+    steps = [f"--duration-s={step_s}"] if step_s else []
+    with _run_known_server(behaviour) as address:
+        found = _run_load(address, "--ramp", *steps)["kept_up_with"]
+    return _compare(
+        f"{behaviour} server read by `load --ramp`", found, CAPACITY, _format_rate, _RAMP_TOLERANCE
+    )
+
+
+def measure_faulty_servers() -> list[BenchRow]:
+    """Compare rates and exit statuses with the truth, for servers that mislead a load tester."""
+    rows = [measure_ramp(behaviour="capacity-and-tail")]
+    for behaviour, truth in (("tail", 100.0), ("slow", SLOW_CAPACITY)):
+        with _run_known_server(behaviour) as address:
+            found = _run_load(address, "--rate=100", "--duration-s=3")["pulls_per_s"]
+        rows.append(_compare(f"{behaviour} server read by `load --rate 100`", found, truth, _format_rate))
+    for behaviour, tool, options, right in _VERDICTS:
+        with _run_known_server(behaviour) as address:
+            command = gossipd_command("load", address) if tool == "load" else _locust_command(address)
+            status = subprocess.run([*command, *options.split()], capture_output=True, check=False).returncode
+        label = f"{behaviour} server judged by `{tool} {options}`"
+        rows.append(
+            BenchRow(label, f"status {status}", f"{right} in truth", (float(status == right),), 0, "±")
+        )
+    return rows
+
+
+def measure_all() -> list[BenchRow]:
+    return [*measure(), measure_ramp(), *measure_faulty_servers()]
 
 
 def _compare_latencies(label: str, reading: _Reading) -> list[BenchRow]:
@@ -97,10 +133,14 @@ def _read_with_load(address: str, for_s: int, *options: str) -> _Reading:
     return _Reading(latency_ms["p50"] / 1000, latency_ms["p99"] / 1000, report["pulls_per_s"])
 
 
+def _locust_command(address: str) -> list[str]:
+    return [sys.executable, "-m", "locust", f"--locustfile={_LOCUSTFILE}", f"--host={address}", "--headless"]
+
+
 def _read_with_locust(address: str, for_s: int) -> _Reading:
-    command = [sys.executable, "-m", "locust", f"--locustfile={_LOCUSTFILE}", f"--host={address}"]
+    command = _locust_command(address)
     command += [f"--users={_FEW_CLIENTS}", f"--spawn-rate={_FEW_CLIENTS}", f"--run-time={for_s}"]
-    (stats,) = _run_for_json(*command, "--headless", "--only-summary", "--json")
+    (stats,) = _run_for_json(*command, "--only-summary", "--json")
     times_s = Counter({float(ms) / 1000: count for ms, count in stats["response_times"].items()})
     percentiles = quantiles(times_s.elements(), n=100)
     elapsed_s = stats["last_request_timestamp"] - stats["start_time"]
@@ -113,12 +153,15 @@ def _run_load(address: str, *options: str) -> Any:
 
 
 def _run_for_json(*command: str) -> Any:
-    """Run a command and parse its standard output. Raise CalledProcessError if it fails."""
-    return json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
+    """Run a command and parse its standard output. Raise BenchError if it prints no report."""
+    done = subprocess.run(command, capture_output=True, check=False)
+    if not done.stdout:
+        raise BenchError(last_line(done.stderr))
+    return json.loads(done.stdout)
 
 
 def main() -> None:
-    rows = [*measure(), measure_ramp()]
+    rows = measure_all()
     print_lines([format_table(rows), "", format_misses(rows)])
 
 

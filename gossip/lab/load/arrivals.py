@@ -88,14 +88,21 @@ class EvenArrivals:
         return max([0.0, *((sum_s - allowed_s) / count for count, sum_s in enumerate(sums_s, 1))])
 
     def estimate_mean_s(self) -> Estimate:
-        """Return the mean latency. A timeout counts as `timeout_s`, or one would make it infinite."""
-        total_s = self.latency_us.total / 1_000_000 + self.unanswered * self.timeout_s
-        # A pull that arrives during a stall waits for half of it on average.
+        """Return the mean latency.
+
+        One timeout must not make it infinite, so an unanswered pull counts as `timeout_s`. Answered pulls can
+        take longer, because they include the wait for a client. Then it counts as the slowest of them, or a
+        node would improve its mean by answering fewer pulls.
+        """
+        unanswered_s = max(self.timeout_s, self.latency_us.max / 1_000_000)
+        total_s = self.latency_us.total / 1_000_000 + self.unanswered * unanswered_s
+        # A pull that arrives during a stall waits for half of it on average, besides its usual latency.
+        fastest_s = self.latency_us.quantile(0.0) / 1_000_000
         waited = sum(stall_s * stall_s / 2 for stall_s in self.stalls_s)
-        waited += self.final_stall_s * max(self.timeout_s, self.final_stall_s / 2)
+        waited += self.final_stall_s * max(unanswered_s, self.final_stall_s / 2)
         return max(
             Estimate(total_s / max(1, self.latency_us.count + self.unanswered), self._describe_unanswered()),
-            Estimate(self._share_of_time(waited), self._describe_stalls()),
+            Estimate(fastest_s + self._share_of_time(waited), self._describe_stalls()),
         )
 
     def estimate_failed_share(self) -> Estimate:

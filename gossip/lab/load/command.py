@@ -1,7 +1,6 @@
 """`python gossipd.py load`: run a load test, a ramp or a comparison of versions, and print the report.
 
-Exit status: 0 if no pull failed, 1 if some failed, a client process was killed or the node is unreachable,
-2 for invalid arguments, 3 if an `--expect` limit was missed or was given for a test that was interrupted.
+The exit status is that of `decide_exit_status`, or 1 if the node is unreachable, or 2 for invalid arguments.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from gossip.common.util.terminal import keep_output_after_interrupt, print_error
 from gossip.lab.load import compare, ramp, report
 from gossip.lab.load.measure import run_load
 from gossip.lab.load.options import parse_options
-from gossip.lab.load.summary import LoadOptions, Verdict
+from gossip.lab.load.summary import LoadOptions, Verdict, decide_exit_status
 from gossip.lab.load.target import TargetError, find_listening_pid, spawn_node
 
 _OTHER_DESCRIPTORS = 64  # standard streams, the event loop, files of this program
@@ -109,7 +108,7 @@ def _run_comparison(options: LoadOptions, interrupted: Event) -> _CommandResult:
     if error:
         notes.insert(0, error)
     return _CommandResult(
-        1 if error or errors.baseline or errors.current else 0,
+        decide_exit_status(has_failed=bool(error or any(errors)), is_interrupted=interrupted.is_set()),
         compare.comparison_to_json(options.against, comparisons, errors)
         | {"interrupted": interrupted.is_set(), "notes": notes},
         [

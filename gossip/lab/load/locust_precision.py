@@ -29,7 +29,8 @@ def _percentiles_of_csv(
 
 def _percentiles_of_table(entry: stats.StatsEntry) -> str:
     """Return a row of Locust's percentile table without rounding to whole milliseconds."""
-    first, *others = map(entry.get_response_time_percentile, stats.PERCENTILES_TO_REPORT)
+    # Locust caps a percentile at the unrounded minimum and maximum, whose digits would overflow the column.
+    first, *others = map(_round_ms, map(entry.get_response_time_percentile, stats.PERCENTILES_TO_REPORT))
     label = f"{entry.method or '':{stats.STATS_TYPE_WIDTH}} {entry.name:{stats.STATS_NAME_WIDTH}}"
     return " ".join([label, f"{first:8g}", *(f"{ms:6g}" for ms in others), f"{entry.num_requests:6}"])
 
@@ -48,11 +49,16 @@ def _row_of_request_table(entry: stats.StatsEntry, current: bool = True) -> str:
 
 
 def _round_ms(ms: float) -> float:
-    return float(f"{ms:.3g}")
+    return round(float(f"{ms:.3g}"), 3)
 
 
 def keep_fractions_of_milliseconds() -> None:
-    """Make Locust keep three significant digits. Raise RuntimeError if its internals have changed."""
+    """Make Locust keep three significant digits. Raise RuntimeError if this Locust is unsuitable."""
+    sample = stats.RequestStats()
+    for ms in (None, None, 200):  # a failed pull has no latency, which older versions count as 0
+        sample.log_request("pull", "honest", ms, 0)  # type: ignore[arg-type]
+    if not sample.total.get_response_time_percentile(0.5):
+        raise RuntimeError("this Locust reports wrong percentiles if pulls fail; install 2.47.0 or later")
     if not (hasattr(stats.StatsCSV, "_percentile_fields") and hasattr(stats.StatsEntry, "percentile")):
         raise RuntimeError(f"this version of Locust formats percentiles differently; update {__file__}")
     stats.bucket_response_time = _round_ms  # type: ignore[assignment]

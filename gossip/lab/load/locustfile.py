@@ -1,6 +1,7 @@
 """A locustfile that runs the clients of `gossipd.py load` as Locust users, for tests from many hosts.
 
 Each pull is one Locust request. As in `load`, misbehaving clients count towards neither rate nor latency.
+The exit status follows the rule of `load`: pending pulls get their outcome, and an interrupted test fails.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from time import monotonic
 from typing import Any
 
 import gevent
+from gevent.event import Event
 from gevent.lock import Semaphore
 from locust import User, events, task
 from locust.env import Environment
@@ -29,9 +31,11 @@ from gossip.lab.load.options import (
     prepare_tls,
     read_tls_settings,
 )
-from gossip.lab.load.tally import ERROR_PAUSE_S, BadReply, error_reason
+from gossip.lab.load.summary import GRACE_S, decide_exit_status
+from gossip.lab.load.tally import ERROR_PAUSE_S, TIMEOUT_REASONS, BadReply, error_reason
 
 _PREPARING = Semaphore()  # otherwise every user would resolve the host and read the secret at once
+_stopping = Event()
 _speaks_http = cache(speaks_http)
 
 
@@ -54,9 +58,14 @@ class Client(User):
             CLIENT_KINDS[self.kind](self._load)
         except (OSError, BadReply) as error:
             problem = error_reason(error)
-        if self.kind in PULLING_CLIENTS:
+        # Locust's rate extends to the last reply, so one slow reply after the end would lower it.
+        if self.kind in PULLING_CLIENTS and (problem or not _stopping.is_set()):
             last_valid = self._load.checkers[self.kind].last_valid
-            if not last_valid and _speaks_http(self._load.target, self._load.timeout_s):
+            if (
+                not last_valid
+                and problem not in TIMEOUT_REASONS
+                and _speaks_http(self._load.target, self._load.timeout_s)
+            ):
                 problem = f"{self._load.target} {HTTP_PROBLEM}"
             self.environment.events.request.fire(
                 request_type="pull",
@@ -105,6 +114,27 @@ def assign_weights(environment: Environment, **_: object) -> None:
         client.weight = counts.get(kind, 0)
 
 
+def prepare_verdict(environment: Environment, **_: object) -> None:
+    """Make a starting test wait for its pending pulls at the end, and fail if it ends before `--run-time`.
+
+    Locust would drop those pulls, and pass a node that has answered none.
+    """
+    options: Any = environment.parsed_options
+    _stopping.clear()
+    environment.stop_timeout = options.stop_timeout or options.timeout_s + GRACE_S
+    # Locust's timer starts a moment before the test, or while the master distributes it.
+    ends_at = monotonic() + (options.run_time or 0) - GRACE_S
+
+    def stop(**_: object) -> None:
+        if options.headless and not options.worker and not _stopping.is_set() and monotonic() < ends_at:
+            has_failed = environment.stats.total.num_failures > 0
+            environment.process_exit_code = decide_exit_status(has_failed=has_failed, is_interrupted=True)
+        _stopping.set()
+
+    environment.events.test_stopping.add_listener(stop)
+    environment.events.quitting.add_listener(stop)  # after a signal, this comes first
+
+
 keep_fractions_of_milliseconds()
 events.init_command_line_parser.add_listener(add_client_arguments)
 # Without a default, because the master's default would replace the credentials that a worker was given.
@@ -113,4 +143,5 @@ events.init_command_line_parser.add_listener(
 )
 events.init.add_listener(check_arguments)
 events.test_start.add_listener(assign_weights)
+events.test_start.add_listener(prepare_verdict)
 events.test_start.add_listener(lambda **_: _shared_context.cache_clear())  # the web form may change options

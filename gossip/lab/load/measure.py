@@ -48,7 +48,10 @@ def run_load(options: LoadOptions, target: Address, pid: int | None, interrupted
     `pid` is the target's process, if known, for CPU and memory statistics. Raise TargetError if the target
     is unreachable.
     """
-    baseline = run_preflight(options, target, interrupted)
+    load = LoadContext(target, options.timeout_s, Random(), options.tls)
+    baseline = run_preflight(options, load, interrupted)
+    if load.transport is None:  # the clients may only have preferred TLS
+        options = replace(options, tls=None)
     overflows = read_listen_overflows()
     tallies = [Tally()]
     lost_workers: list[int] = []
@@ -174,13 +177,13 @@ class _Attempt(NamedTuple):
     detail: str | None = None
 
 
-def run_preflight(options: LoadOptions, target: Address, interrupted: Event) -> Baseline:
+def run_preflight(options: LoadOptions, load: LoadContext, interrupted: Event) -> Baseline:
     """Measure the node without load. Raise TargetError if it is unreachable, or refuses these clients.
 
     An invalid reply or overload is left for the load test to report. So is a slow reply, if waiting for the
     timeout would take longer than the test.
     """
-    load = LoadContext(target, options.timeout_s, Random(), options.tls)
+    target = load.target
     is_short = options.duration_s is not None and options.duration_s < options.timeout_s
     has_pulls = any(kind in PULLING_CLIENTS for kind in options.clients)
 
@@ -193,7 +196,7 @@ def run_preflight(options: LoadOptions, target: Address, interrupted: Event) -> 
         silent = wait_for(requests[0], _WAIT_S)
         has_hung = silent is None or silent.error == "timeout"
         silent_s = _WAIT_S if silent is None else silent.duration_s
-        was_slow = "honest" in options.mix and silent_s >= _HELLO_WAIT_MIN_S
+        was_slow = has_pulls and silent_s >= _HELLO_WAIT_MIN_S
         waits_for_hello = False
         if options.tls is None and (has_hung or was_slow):
             requests.append(gevent.spawn(_attempt, load, ASK))

@@ -104,7 +104,12 @@ def _about_node(summary: LoadSummary) -> _Candidates:
         "hello_wait": (
             summary.includes_hello_wait,
             'The node answers honest clients only after a delay, as it does with tls.mode = "prefer" for '
-            "tls.hello_wait_s. To avoid that, use --secret or --mix ask=1.",
+            "tls.hello_wait_s. Its members then use TLS, unlike this test: give --secret or --config.",
+        ),
+        "plaintext": (
+            summary.baseline.waits_for_hello and "honest" not in summary.options.mix,
+            'This test used plaintext, but the node behaves as with tls.mode = "prefer". Its members then '
+            "use TLS, which costs far more. To measure that, give --secret or --config.",
         ),
     }
 

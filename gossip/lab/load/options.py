@@ -9,14 +9,16 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from gossip.common.config.files import ConfigPaths
-from gossip.common.config.loader import SETTINGS, ConfigError, load_settings
-from gossip.common.config.setting_types import parse_seconds
+from gossip.common.config.files import ConfigPaths, as_path_list, list_config_files
+from gossip.common.config.loader import SETTINGS, ConfigError, flatten_tables, load_config
+from gossip.common.config.setting_types import VerbatimFloat, parse_seconds
 from gossip.common.control.sockets import AmbiguousNodeError, SocketError, find_node_address
 from gossip.common.usage.arguments import CommandLineParser, bounded_int
 from gossip.common.util.cores import count_usable_cores
+from gossip.common.util.text_file import UnreadableError
+from gossip.common.util.toml_file import read_toml
 from gossip.core.settings import PullSettings, TlsSettings
-from gossip.core.text import describe_error
+from gossip.core.text import describe_error, printable
 from gossip.core.wire.address import DEFAULT_PORT, Address, normalize_host_port, normalize_ip_port
 from gossip.core.wire.reply import RawReply
 from gossip.lab.load.clients import CLIENT_KINDS, MISBEHAVING_CLIENTS, PULLING_CLIENTS
@@ -30,6 +32,10 @@ if TYPE_CHECKING:
     from gossip.lab.load.tls_transport import ClientTls
 
 _CONNECT_TIMEOUT_S = 2.0  # for each address of a host name
+_DEFAULT_CLIENTS = 1000
+# Each client of a closed loop always has a handshake waiting, and a node sheds those that wait for long.
+# This many keep a node busy, but wait for only about 20 ms.
+_DEFAULT_TLS_CLIENTS = 20
 _DEFAULT_PULLS = 100_000
 _DEFAULT_MEMBERS = 250
 _EPILOG = f"""\
@@ -106,8 +112,9 @@ def _build_parser() -> argparse.ArgumentParser:
     add("--spawn", action="store_true", help="start a temporary node and test it")
     members = f"members in the spawned node's table (default {_DEFAULT_MEMBERS})"
     add("--members", type=bounded_int(1, 100_000), metavar="N", help=members)
-    clients = "number of concurrent clients; with --rate, the maximum (default 1000)"
-    add("--clients", type=bounded_int(1, 1_000_000), default=1000, metavar="N", help=clients)
+    defaults = f"default {_DEFAULT_CLIENTS}, or {_DEFAULT_TLS_CLIENTS} in a closed loop with TLS"
+    clients = f"number of concurrent clients; with --rate, the maximum ({defaults})"
+    add("--clients", type=bounded_int(1, 1_000_000), metavar="N", help=clients)
     length = parser.add_mutually_exclusive_group()
     length.add_argument(
         "--pulls", type=many, metavar="N", help=f"stop after N pulls (default {_DEFAULT_PULLS})"
@@ -159,13 +166,15 @@ def _build_options(args: argparse.Namespace) -> LoadOptions:
         raise ValueError(f"--warmup-s: expected a number from 0 up, found {args.warmup_s}")
     pulls = args.pulls if args.pulls is not None or args.duration_s is not None else _DEFAULT_PULLS
     mix = parse_mix(args.mix)
-    clients = distribute_clients(mix, args.clients)
+    target = _validate_target(args)
+    tls = _choose_tls_settings(args)
+    is_closed_tls_loop = tls.mode != "off" and not (args.rate or args.ramp)
+    default_clients = _DEFAULT_TLS_CLIENTS if is_closed_tls_loop else _DEFAULT_CLIENTS
+    clients = distribute_clients(mix, args.clients or default_clients)
     needs_pulls = args.against or args.ramp
     if (pulls is not None or needs_pulls) and not any(kind in clients for kind in PULLING_CLIENTS):
         other = "" if needs_pulls else ", or give --duration-s"
         raise ValueError(f"no client in --mix {args.mix!r} completes pulls: add honest=1{other}")
-    target = _validate_target(args)
-    tls = _choose_tls_settings(args)
     secrets = json.dumps(tls.secret[0] if len(tls.secret) == 1 else tls.secret)
     own_settings = [f"tls.secret={secrets}"] if tls.secret and target is None else []
     return LoadOptions(
@@ -189,21 +198,33 @@ def _build_options(args: argparse.Namespace) -> LoadOptions:
 
 
 def _choose_tls_settings(args: argparse.Namespace) -> TlsSettings:
-    """Return the clients' TLS settings. Those of a spawned node apply to them only if it requires TLS."""
+    """Return the clients' TLS settings. They share those of a spawned node, as its members would."""
     if args.target:
         return read_tls_settings(args.secret, args.set, args.config)
     sets = [text for text in args.set if text.startswith("tls.")]
     if args.against and not (args.secret or sets):  # a comparison ignores GOSSIPD_SECRET_FILE
         return TlsSettings()
-    of_node = read_tls_settings(args.secret, sets)
-    return of_node if of_node.mode == "require" else read_tls_settings(args.secret, ())
+    return read_tls_settings(args.secret, sets)
 
 
 def read_tls_settings(secrets: Sequence[str], sets: Sequence[str], files: ConfigPaths = None) -> TlsSettings:
-    """Return [tls] as a node with these `--secret`, `--set` and `--config` has it. Raise ConfigError."""
+    """Return [tls] as a node with these `--secret`, `--set` and `--config` has it. Raise ConfigError.
+
+    The files' other sections are ignored. They may need variables and options that only the node's service
+    has, such as the URL of an alert receiver.
+    """
     if not all(text.startswith("tls.") for text in sets):
         raise ConfigError("--set: the clients take only tls settings; others need `load --spawn`")
-    return load_settings(files, sets, {"tls.secret": ("--secret", secrets)} if any(secrets) else {}).tls
+    values: dict[str, tuple[str, object]] = {}
+    origin = "--config"
+    try:
+        for file in list_config_files(as_path_list(files), lambda _warning: None):
+            origin = printable(file)
+            values |= flatten_tables({"tls": read_toml(file, VerbatimFloat).get("tls", {})}, origin)
+    except UnreadableError as error:
+        raise ConfigError(f"{origin}: {error}") from None
+    options = {"tls.secret": ("--secret", secrets)} if any(secrets) else {}
+    return load_config(None, sets, options, planned_file=values).settings.tls
 
 
 def prepare_tls(settings: TlsSettings, target: Address) -> ClientTls | None:

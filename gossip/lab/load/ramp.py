@@ -21,11 +21,13 @@ from gossip.lab.load.report import (
     setup_to_json,
     timeline_to_json,
 )
-from gossip.lab.load.summary import LoadOptions, LoadSummary, Verdict
+from gossip.lab.load.summary import LoadOptions, LoadSummary, Verdict, decide_exit_status
+from gossip.lab.load.tally import OVERLOADED
 from gossip.lab.load.target import TargetError
 
 _FIRST_RATE = 100.0
 _STEP_S = 1.0
+_LONG_STEP_S = 5.0
 _WARMUP_S = 0.2
 _GROWTH: Final = 1.5
 _SUSTAINED_SHARE: Final = 0.95  # a rate is sustained if this share of the scheduled pulls is answered
@@ -40,15 +42,22 @@ class RampStep(NamedTuple):
     summary: LoadSummary
 
     @property
+    def has_reached_rate(self) -> bool:
+        return self.summary.pulls_per_s >= _SUSTAINED_SHARE * self.rate
+
+    @property
+    def has_faults(self) -> bool:
+        """Whether pulls failed unexpectedly. A backlog or a shed handshake only shows the node's limit."""
+        summary = self.summary
+        return summary.has_unexpected_failures and summary.failed > summary.count_failed(OVERLOADED)
+
+    @property
     def is_sustained(self) -> bool:
         """Whether the node kept up with this rate, within the limits other than `rate`."""
         summary = self.summary
         limits = [each for each in summary.options.expected if each.metric != "rate"]
-        # Even an idle node's last reply arrives one round trip after the step has ended.
-        round_trip_s = self.latency_ms(0.0) / 1000
-        busy_s = max(summary.options.duration_s or 0.0, summary.total.elapsed_s - round_trip_s)
         return (
-            summary.total.pulls >= _SUSTAINED_SHARE * self.rate * busy_s
+            self.has_reached_rate
             and summary.is_complete
             and not summary.ran_out_of_clients
             and not summary.has_unexpected_failures
@@ -136,10 +145,15 @@ class Ramp(NamedTuple):
 
     @property
     def exit_status(self) -> int:
-        """As for a single load test; also 1 if the target stopped answering."""
-        if self.error or any(step.summary.exit_status == 1 for step in self.steps):
-            return 1
-        return 0 if sum(each.is_met for each in self.verdicts) == len(self.options.expected) else 3
+        """As for a single test. A ramp also fails if the target stopped answering, or sustained no rate."""
+        has_faults = any(step.has_faults for step in self.steps)
+        misses_limit = sum(each.is_met for each in self.verdicts) < len(self.options.expected)
+        has_no_result = not (self.max_sustained_rate or misses_limit or self.is_interrupted)
+        return decide_exit_status(
+            has_failed=bool(self.error) or self.has_lost_worker or has_faults or has_no_result,
+            misses_limit=misses_limit,
+            is_interrupted=self.is_interrupted,
+        )
 
     def to_json(self) -> dict[str, object]:
         """Return the JSON report. Its keys are a released interface."""
@@ -173,10 +187,14 @@ def run_ramp(options: LoadOptions, run: Callable[[LoadOptions], LoadSummary]) ->
             if not ramp.steps:
                 raise
             return ramp._replace(error=str(error))
-        ramp = ramp._replace(target=summary.target)
+        ramp = ramp._replace(target=summary.target, options=ramp.options if ramp.steps else summary.options)
         if summary.interrupted:
             return ramp._replace(is_interrupted=True)
-        steps = [*ramp.steps, RampStep(round(rate, 1), summary)]
+        latest = RampStep(round(rate, 1), summary)
+        if not options.duration_s and each_step.duration_s == _STEP_S and _is_too_short(latest, ramp):
+            each_step = replace(each_step, duration_s=_LONG_STEP_S)
+            continue
+        steps = [*ramp.steps, latest]
         ramp = ramp._replace(steps=sorted(steps, key=lambda step: step.rate))
         sustained = ramp.max_sustained_rate
         failed = min((step.rate for step in steps if not step.is_sustained), default=0.0)
@@ -186,6 +204,17 @@ def run_ramp(options: LoadOptions, run: Callable[[LoadOptions], LoadSummary]) ->
             bisections += 1
         rate = sqrt(sustained * failed) if failed else sustained * _GROWTH
     return ramp
+
+
+def _is_too_short(step: RampStep, ramp: Ramp) -> bool:
+    """Return whether a step may have missed its rate only because slow replies arrived after its end.
+
+    If one pull in ten takes a second, a step of a second lacks a tenth of its replies at any rate. Unlike an
+    overloaded node's, this node's median latency is no higher than in the first step.
+    """
+    first = ramp.steps[0] if ramp.steps else step
+    has_queue = step.latency_ms(0.5) > 2 * first.latency_ms(0.5)
+    return not (step.has_reached_rate or has_queue or step.summary.failed) and step.summary.is_complete
 
 
 def format_ramp(ramp: Ramp) -> list[str]:
@@ -247,7 +276,7 @@ def _conclusion(ramp: Ramp) -> str:
         return f"The node kept up with {sustained}, and then stopped answering."
     if ramp.is_interrupted or ramp.has_lost_worker or first_missed is None:
         return f"The test was interrupted; the node keeps up with at least {sustained}."
-    if first_missed.summary.has_unexpected_failures:
+    if first_missed.has_faults:
         before = f" None failed at {sustained}." if ramp.max_sustained_rate else ""
         return f"Pulls failed at {first_missed.rate:,.0f} pulls/s.{before}"
     if first_missed.summary.was_bottleneck:

@@ -85,16 +85,18 @@ def setup_to_json(options: LoadOptions, target: str) -> dict[str, Any]:
         "version": __version__,
         "options": _options_to_json(options),
         "target": target,
+        "transport": "tls" if options.tls else "plaintext",
         "spawn_settings": _find_spawn_settings(options),
     }
 
 
 def format_setup(options: LoadOptions) -> list[str]:
-    """Return the lines that say which requests were measured, and how a spawned node was set up."""
+    """Return the lines that say which requests and transport were measured, and on what node."""
     requests = [text for kind, text in _REQUESTS.items() if kind in options.mix]
     if "honest" in options.mix and "pull" not in options.mix:
         requests.append("to measure the pull between gossipd nodes, use --mix pull=1")
     lines = [f"{'' if index else 'requests':12} {text}" for index, text in enumerate(requests)]
+    lines.append(f"transport    {'TLS' if options.tls else 'plaintext'}")
     if options.target is None:
         changed = [f"{key}={value:g}" for key, value in _find_spawn_settings(options).items()]
         lines.append(f"spawned      {', '.join([f'{options.members:,} members', *changed])}")
@@ -177,7 +179,12 @@ def format_summary(summary: LoadSummary) -> list[str]:
         f"{len(summary.worker_tallies)} processes; the busiest: " if len(summary.worker_tallies) > 1 else ""
     )
     by_kind = report["latency_ms_by_kind"] if len(total.latency_us) > 1 else {}
+    outcomes = summary.outcomes
+    failure = (
+        f"FAILED: {outcomes.failed + outcomes.unfinished:,} of {outcomes.due:,} pulls got no valid reply"
+    )
     return [
+        *([failure] if summary.has_unexpected_failures else []),
         *(each.format() for each in summary.verdicts),
         *report["notes"],
         f"{summary.target}: {total.pulls:,} pulls answered in {total.elapsed_s:.1f} s, "

@@ -24,10 +24,23 @@ if TYPE_CHECKING:
     from gossip.lab.load.tls_transport import ClientTls
 
 BUSY_SHARE: Final = 0.85
+GRACE_S: Final = 1.0  # pending pulls get at least this long after the test's duration
 _LATE_SHARE = 0.01
 _PAUSE_MIN_S = 0.25
 _COMPARE = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 MS_PER_UNIT: Final = {"us": 0.001, "µs": 0.001, "ms": 1.0, "s": 1000.0}
+
+
+def decide_exit_status(*, has_failed: bool, misses_limit: bool = False, is_interrupted: bool) -> int:
+    """Return the exit status of a single test, a ramp, a comparison or a run of Locust.
+
+    Only a test that ran to its end, and got a valid reply to the pulls that it had to make, has passed.
+    """
+    if has_failed:
+        return 1
+    if misses_limit:
+        return 3
+    return 130 if is_interrupted else 0
 
 
 class Expectation(NamedTuple):
@@ -68,12 +81,9 @@ class Expectation(NamedTuple):
     def estimate(self, summary: LoadSummary) -> Estimate | None:
         """Return what evenly arriving pulls would have seen, in the limit's unit.
 
-        Return None unless this is an upper limit on latency or failures, or a lower limit on the rate.
+        Return None unless this is an upper limit on latency or failures.
         """
-        is_lower_limit = self.comparison.startswith(">")
-        if self.metric == "rate":
-            return summary.estimate_rate() if is_lower_limit else None
-        if self.metric == "cpu" or is_lower_limit:
+        if self.metric in ("rate", "cpu") or self.comparison.startswith(">"):
             return None
         arrivals = summary.even_arrivals
         if self.metric == "failed" and self.unit == "%":
@@ -194,6 +204,14 @@ class LoadOptions:
         return max(PULLING_CLIENTS, key=lambda kind: self.mix.get(kind, 0))
 
     @property
+    def shortest_stall_s(self) -> float:
+        """The shortest stall to look for. A closed loop's latencies hide any that exceeds a limit on them."""
+        if self.rate is not None:
+            return STALL_MIN_S
+        limits = [each for each in self.expected if each.unit in MS_PER_UNIT and each.metric != "cpu"]
+        return min([STALL_MIN_S, *(each.limit * MS_PER_UNIT[each.unit] / 1000 for each in limits)])
+
+    @property
     def total_clients(self) -> int:
         return sum(self.clients.values())
 
@@ -287,16 +305,13 @@ class LoadSummary:
 
     @property
     def _is_blocked_unnoticed(self) -> bool:
-        """Whether every client may have hung at the end, in kinds of pull that the stall monitor omits.
-
-        Some of those pulls may have timed out in the final wait, so timeouts count too.
-        """
+        """Whether every client may have hung at the end, in kinds of pull that the stall monitor omits."""
         options = self.options
         clients = sum(options.clients.get(kind, 0) for kind in PULLING_CLIENTS)
         other_kinds = [kind for kind in PULLING_CLIENTS if kind != options.commonest_pull]
         errors = self.total.errors
         hung = sum(errors[kind, reason] for kind in other_kinds for reason in TIMEOUT_REASONS)
-        return hung >= clients and any(errors[kind, UNANSWERED] for kind in other_kinds)
+        return 0 < clients <= hung and self.total.elapsed_s >= (options.duration_s or inf) + GRACE_S
 
     @property
     def is_complete(self) -> bool:
@@ -314,43 +329,42 @@ class LoadSummary:
 
     @property
     def has_unexpected_failures(self) -> bool:
-        """Whether pulls failed, and no `failed` limit says how many may."""
-        return self.failed > 0 and all(each.metric != "failed" for each in self.options.expected)
+        """Whether pulls failed or were left unfinished, and no `failed` limit says how many may.
+
+        A few unfinished pulls are no fault of the node: a busy host delays the last ones, and an interrupt
+        always cuts some off.
+        """
+        has_backlog = self._is_significant(self.outcomes.unfinished) and not self.interrupted
+        is_limited = any(each.metric == "failed" for each in self.options.expected)
+        return (self.failed > 0 or has_backlog) and not is_limited
 
     @property
     def exit_status(self) -> int:
-        """1 after unexpected failures or the loss of a worker, else 3 if a limit was missed, else 0."""
-        if self.has_unexpected_failures or self.lost_workers:
-            return 1
-        return 0 if all(each.is_met for each in self.verdicts) else 3
+        return decide_exit_status(
+            has_failed=self.has_unexpected_failures or bool(self.lost_workers),
+            misses_limit=not all(each.is_met for each in self.verdicts),
+            is_interrupted=self.interrupted,
+        )
 
-    @property
+    @cached_property
     def pulls_per_s(self) -> float:
         """The rate of answered pulls, which in an open loop is at most the rate at which pulls were due.
 
-        An open loop ends with its last reply, so N pulls may take only N - 1 intervals.
+        It omits the stragglers, and the final wait for them: the pulls that are still pending two median
+        latencies after the last start. One reply of 4 s would otherwise halve the rate of a 4 s test. The
+        backlog of an overloaded node stays in, because it raises the median as it grows.
         """
-        return self._rate_within(self.total.elapsed_s)
-
-    def estimate_rate(self) -> Estimate | None:
-        """Return the rate without the final wait for pulls that got no reply, or None if there are none.
-
-        One lost packet prolongs a test of 3 s by a second, which would otherwise cost a quarter of the rate.
-        """
-        if not self.even_arrivals.unanswered:
-            return None
-        active_s = max(
-            self.options.duration_s or 0.0, *(each.active_at - each.began for each in self.worker_tallies)
-        )
-        active_s = min(active_s, self.total.elapsed_s)
-        reason = (
-            f"the last {self.total.elapsed_s - active_s:.1f} s were spent waiting for pulls that got no reply"
-        )
-        return Estimate(self._rate_within(active_s), reason)
-
-    def _rate_within(self, seconds: float) -> float:
-        measured = self.total.pulls / seconds if seconds > 0 else 0.0
-        return min(measured, self.options.rate or measured)
+        options = self.options
+        sending_s = max(options.duration_s or 0.0, *(each.last_start_s for each in self.worker_tallies))
+        cutoff_s = sending_s + 2 * self.latency_us.quantile(0.5) / 1_000_000
+        answers_s = [at for each in self.worker_tallies for at in each.final_answers_s]
+        stragglers = sum(at > cutoff_s for at in answers_s)
+        answering_s = max((at for at in answers_s if at <= cutoff_s), default=0.0)
+        if options.rate is not None:  # even an idle node's last reply comes a round trip after the last start
+            answering_s -= self.latency_us.quantile(0.0) / 1_000_000
+        seconds = min(self.total.elapsed_s, max(sending_s, answering_s) or inf)
+        measured = (self.total.pulls - stragglers) / seconds if seconds else 0.0
+        return min(measured, options.rate or measured)
 
     @property
     def cpu_us_per_pull(self) -> float | None:
@@ -435,7 +449,7 @@ class LoadSummary:
         )
 
     @property
-    def _stall_min_s(self) -> float:
+    def _usual_silence_s(self) -> float:
         """The longest silence of the node that is not a stall, given how long a pull usually takes."""
         latencies = self.total.latency_us
         usual_s = max((each.quantile(0.0) / 1_000_000 for each in latencies.values()), default=0.0)
@@ -443,14 +457,18 @@ class LoadSummary:
             usual_s = min(usual_s, self.baseline.pull_s or 0.0)
         elif "honest" not in latencies:  # the wait is longer than the test
             return inf
-        return max(STALL_MIN_S, 2 * usual_s)
+        return 2 * usual_s
+
+    @property
+    def _longest_stall_s(self) -> float:
+        """A node that kept answering one worker did not stall, however long another worker waited."""
+        return min(self.total.longest_stall_s, *(each.longest_gap_s for each in self.worker_tallies))
 
     @property
     def stall_s(self) -> float:
-        """For how long the node answered nobody, or 0 if that was never much longer than a pull takes."""
-        # A node that kept answering one worker did not stall, however long another worker waited.
-        stall_s = min(self.total.longest_stall_s, *(each.longest_gap_s for each in self.worker_tallies))
-        return stall_s if stall_s > self._stall_min_s else 0.0
+        """For how long the node answered nobody, or 0 if that was never long enough for a note."""
+        stall_s = self._longest_stall_s
+        return stall_s if stall_s > max(STALL_MIN_S, self._usual_silence_s) else 0.0
 
     @cached_property
     def even_arrivals(self) -> EvenArrivals:
@@ -479,10 +497,10 @@ class LoadSummary:
 
     def _find_stalls_s(self) -> tuple[list[float], float]:
         """Return the length of each stall of the node that ended, and of the one that did not, or else 0."""
-        longest_s = self.stall_s
-        if not longest_s:
+        longest_s = self._longest_stall_s
+        shortest_s = max(self.options.shortest_stall_s, self._usual_silence_s)
+        if longest_s <= shortest_s:
             return [], 0.0
-        shortest_s = self._stall_min_s
         witness = max(self.worker_tallies, key=lambda tally: sum(tally.stalls_s))
         stalls_s = [min(each, longest_s) for each in witness.stalls_s if each > shortest_s]
         if witness.is_stalled and witness.stalls_s[-1] > shortest_s:

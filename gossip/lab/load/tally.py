@@ -52,10 +52,11 @@ class Tally:
     peak_concurrency: the most pulls in progress at once; when merged, the sum of the workers' peaks.
     busy_s: the time for which pulls were in progress, summed over the pulls that have ended.
     seconds: the ended pulls again, by the whole seconds since the monotonic time `began`.
-    active_at: the monotonic time at which a pull last started or was answered; not merged.
+    last_start_s, final_answers_s: when the last pull started, and when each answer has arrived since then,
+    in seconds since `began`; not merged.
     longest_stall_s, stall_activity: the longest time that the worker spent waiting for any response, and what
     the target's process did meanwhile.
-    stalls_s: the length of every such wait that was long enough to report; not merged.
+    stalls_s: the length of every such wait that was long enough to matter; not merged.
     is_stalled: whether the last of those waits has not ended; not merged.
     outages: the times during which every pull failed, other than by a timeout; not merged.
     longest_gap_s: the longest time without a response, for whatever reason.
@@ -77,7 +78,8 @@ class Tally:
     busy_s: float = 0.0
     seconds: defaultdict[int, Second] = field(default_factory=lambda: defaultdict(Second))
     began: float = 0.0
-    active_at: float = 0.0
+    last_start_s: float = 0.0
+    final_answers_s: list[float] = field(default_factory=list)
     longest_stall_s: float = 0.0
     stall_activity: NodeActivity = "unknown"
     stalls_s: list[float] = field(default_factory=list)
@@ -95,8 +97,10 @@ class Tally:
         """The number of pulls that got a valid reply."""
         return sum(latency.count for latency in self.latency_us.values())
 
-    def count_start(self, kind: str) -> None:
+    def count_start(self, kind: str, now: float = 0.0) -> None:
         """Count a new pull. It is unfinished until `count_answer` or `count_error` is called for it."""
+        self.last_start_s = now - self.began
+        self.final_answers_s.clear()
         self.connections[kind] += 1
         self.unfinished += 1
         if self.unfinished > self.peak_concurrency:
@@ -106,6 +110,7 @@ class Tally:
         """Count an unfinished pull as answered at the monotonic time `now`."""
         latency_us = int(1_000_000 * latency_s)
         self.unfinished -= 1
+        self.final_answers_s.append(now - self.began)
         self.latency_us[kind].record(latency_us)
         self.seconds[int(now - self.began)].latency_us.record(latency_us)
 

@@ -27,15 +27,14 @@ from gossip.core.wire.address import Address
 from gossip.lab.load.clients import MISBEHAVING_CLIENTS, PULLING_CLIENTS, LoadContext
 from gossip.lab.load.pool import ClientPool
 from gossip.lab.load.stalls import StallMonitor
-from gossip.lab.load.summary import LoadOptions
+from gossip.lab.load.summary import GRACE_S, LoadOptions
 from gossip.lab.load.tally import ERROR_PAUSE_S, TIMEOUT_REASONS, UNANSWERED, BadReply, Tally, error_reason
 from gossip.lab.load.usage import read_run_queue_wait_s, read_usage
 
 _REPORT_EVERY_S = 0.1
 _LATE_S = 0.01
 _CATCH_UP_S = 0.25  # a pull that is less late than this still starts after the test's duration
-_HANGS_S = 1.0  # an abandoned pull that has waited less than this is never an error
-_GRACE_S = 1.0  # how long pulls may finish after the test's duration
+_HANGS_S = 1.0  # a shorter wait is never taken for a hang
 
 
 class WorkerJob(NamedTuple):
@@ -119,6 +118,8 @@ class Worker:
     """
 
     _schedule: PullSchedule  # the one that the clients follow now
+    _monitor: StallMonitor
+    _lag_when_on_time_s: float  # the monitor's total when a pull last started on time
 
     def __init__(self, job: WorkerJob) -> None:
         self._options = job.options
@@ -139,8 +140,6 @@ class Worker:
         self._warming: set[Greenlet] = set()  # the clients whose pull the warm-up still waits for
         self._warmed = Event()
         self._may_pull = Event()  # cleared between the warm-up and the test
-        self._monitor = StallMonitor(self.load, self._pid, self._options.commonest_pull)
-        self._lag_when_on_time_s = 0.0  # the monitor's total when a pull last started on time
 
     def warm_up(self) -> None:
         """Run the clients for `warmup_s` and until their pending pulls have ended, and discard the tally.
@@ -168,7 +167,7 @@ class Worker:
         self._warming.clear()
         # Read the replies that have already arrived. The test would count them without the node's work.
         self._may_pull.clear()
-        gevent.spawn(gevent.idle).join(_GRACE_S)
+        gevent.spawn(gevent.idle).join(GRACE_S)
 
     def _start_clients(self, schedule: PullSchedule) -> None:
         """Make the clients follow `schedule`, and start those that it needs from the beginning."""
@@ -183,16 +182,20 @@ class Worker:
     def run(self, schedule: PullSchedule) -> None:
         """Run the pulling clients until `schedule` is exhausted or standard input closes.
 
-        After the duration, pending pulls get `_GRACE_S` to finish, and are then abandoned. Without pulling
-        clients, only wait for the duration. Re-raise any unexpected exception of a client.
+        After the duration, pending pulls may end by a reply or their timeout, so that a slow pull has the
+        same outcome at the end of the test as in the middle. They are abandoned only if the node hangs.
+        Without pulling clients, only wait for the duration. Re-raise any unexpected exception of a client.
         """
-        self._monitor = StallMonitor(self.load, self._pid, self._options.commonest_pull)
+        options = self._options
+        self._monitor = StallMonitor(self.load, self._pid, options.commonest_pull, options.shortest_stall_s)
         monitoring = gevent.spawn(self._monitor.run)
         self._lag_when_on_time_s = 0.0
         self._start_clients(schedule)
         endings = [self._pool.finished, self._stopped]
         if not gevent.wait(endings, schedule.remaining_s(monotonic()), count=1) and self._pool.size:
-            gevent.wait(endings, _GRACE_S, count=1)
+            while not gevent.wait(endings, GRACE_S, count=1):
+                if is_hanging(self._monitor.silent_s, self.load.tally):
+                    break
         monitoring.kill()
         self._pool.kill(self._pool.clients)
         for error in (self._pool.error, *(each.exception for each in (monitoring, *self._misbehaving))):
@@ -232,9 +235,9 @@ class Worker:
     def _pull(self, client: Greenlet, kind: str, due: float) -> bool:
         """Make one pull, tally its outcome, and return whether it succeeded. Latency counts from `due`."""
         load = self.load  # the end of the warm-up may replace its tally during the pull
-        load.tally.count_start(kind)
+        began = monotonic()
+        load.tally.count_start(kind, began)
         self._pulling[client] = kind
-        began = load.tally.active_at = monotonic()
         try:
             PULLING_CLIENTS[kind](load)
         except (OSError, BadReply) as error:
@@ -249,7 +252,6 @@ class Worker:
             del self._pulling[client]
             load.tally.busy_s += ended - max(began, load.tally.began)
         load.tally.count_answer(kind, ended - due, ended)
-        load.tally.active_at = ended
         load.tally.outages.count_answer(began, ended)
         return True
 
@@ -291,9 +293,9 @@ class Worker:
 
 
 def is_hanging(waited_s: float, tally: Tally) -> bool:
-    """Return whether an abandoned pull has waited so much longer than the answered ones that it has failed.
+    """Return whether a wait is so much longer than that of the answered pulls that no reply will come.
 
-    A slow or overloaded target always leaves some pulls pending, and those are merely unfinished.
+    An interrupt always leaves some pulls of a slow target pending, and those are merely unfinished.
     """
     return waited_s > _hang_limit_s(tally)
 

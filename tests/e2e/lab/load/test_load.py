@@ -413,7 +413,7 @@ def test_an_interrupt_prints_the_partial_summary() -> None:
         finally:
             status, out, err = end_load(load)
     report = json.loads(out)
-    assert (status, err, report["interrupted"]) == (0, "", True)
+    assert (status, err, report["interrupted"]) == (130, "", True)
     assert report["pulls"] >= 90
 
 
@@ -429,7 +429,11 @@ def test_a_report_without_a_reader_goes_to_stderr_only_after_an_interrupt(is_int
                 load.send_signal(signal.SIGINT)
         finally:
             status, _, err = end_load(load)
-    assert (status, err.count("pulls answered"), bool(err)) == (0, is_interrupted, is_interrupted)
+    assert (status, err.count("pulls answered"), bool(err)) == (
+        130 * is_interrupted,
+        is_interrupted,
+        is_interrupted,
+    )
     assert "BrokenPipe" not in err
 
 
@@ -515,7 +519,7 @@ def test_clients_that_prefer_tls_reach_a_plain_node(spawn, tmp_path):
     node = spawn(HeadlessNode, free_ports(1)[0])
     node.wait_event("listener_started")
     status, report = run_load(node.address, *certificate_options(tmp_path, "prefer"), *FEW)
-    assert (status, report["pulls"]) == (0, 3)
+    assert (status, report["pulls"], report["transport"]) == (0, 3, "plaintext")
 
 
 def test_the_clients_connect_from_the_ip_of_their_pass(spawn, tmp_path):

@@ -15,6 +15,7 @@ import pytest
 
 from gossip.common.config.secret_file import format_secrets, generate_secret
 from tests.e2e.lab.load.test_load import TABLE, TableServer, certificate_options
+from tests.support.peers import FakePeer
 from tests.support.plugins.missing_packages import require_module
 from tests.support.polling import wait_until
 from tests.support.processes import DEADLINE_S, ROOT, HeadlessNode, free_ports
@@ -108,6 +109,35 @@ stats.StatsCSV(environment, stats.PERCENTILES_TO_REPORT).requests_csv(csv.writer
     for short, long in {"Avg": "Average", "Min": "Min", "Max": "Max", "Med": "Median"}.items():
         assert float(row[short]) == pytest.approx(float(in_csv[f"{long} Response Time"]), rel=0.005)
     assert row["#reqs"] == in_csv["Request Count"]
+
+
+@pytest.mark.parametrize("ms", [0.0012345, 10_051.234, 123_456.7])
+def test_every_figure_fits_its_column(ms: float) -> None:
+    program = f"""
+from locust import stats
+from gossip.lab.load.locust_precision import keep_fractions_of_milliseconds
+keep_fractions_of_milliseconds()
+results = stats.RequestStats()
+results.log_request("pull", "honest", {ms}, 1)
+for head, _, row, *_ in stats.get_stats_summary(results), stats.get_percentile_stats_summary(results)[1:]:
+    assert len(head) == len(row), (head, row)
+"""
+    done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+
+
+def test_a_pull_that_hangs_at_the_end_fails_the_test(tmp_path: Path) -> None:
+    with FakePeer(lambda _, peer: peer.hold()) as node:
+        args = ("--host", str(node.address), "--run-time", "1", "--timeout-s", "2")
+        with locust(tmp_path, *HEADLESS, *args) as process:
+            assert process.wait(DEADLINE_S) == 1
+    assert "pull honest: timeout" in (tmp_path / "err").read_text()
+
+
+def test_a_test_that_ends_before_its_run_time_does_not_pass(tmp_path: Path) -> None:
+    with closing(TableServer(lambda nth: TABLE)) as node:
+        status, _ = measure(tmp_path, node.address, lambda: node.callers, "--run-time", "1h")
+    assert status == 130
 
 
 def read_first_row(table: str) -> dict[str, str]:

@@ -65,18 +65,9 @@ def test_one_lost_packet_misses_only_the_limits_that_allow_no_exception():
     assert_verdicts(tally, met="p99.9<2ms mean<3ms failed<0.1% failed<2", missed="max<1s failed<1")
 
 
-@pytest.mark.parametrize(
-    "args", [("--duration-s", "3"), ("--pulls", "300"), (*OPEN_LOOP, "--duration-s", "3")], ids=str
-)
-def test_the_wait_for_a_lost_pull_does_not_lower_the_rate(args):
-    tally = failing("unanswered", 1, pulls=297, elapsed_s=4.0, active_at=3.0)
-    assert_verdicts(tally, met="rate>=99", missed="rate>99", args=args)
-
-
-@pytest.mark.parametrize(("active_at", "rate"), [(4.0, 75), (1.0, 100)], ids=["backlog", "hang"])
-def test_the_rate_covers_the_whole_duration_and_every_reply(active_at, rate):
-    tally = worker(pulls=300, unfinished=4, elapsed_s=4.0, active_at=active_at)
-    assert_verdicts(tally, met=f"rate>={rate}", missed=f"rate>{rate}", args=("--duration-s", "3"))
+def test_an_unanswered_pull_counts_as_no_faster_than_the_answered_ones():
+    """The answered pulls waited 3 s for a client, which is longer than the timeout."""
+    assert_verdicts(worker(3.0, missed=400), missed="mean<2s", met="mean<=3s", args=("--timeout-s", "1"))
 
 
 def test_scattered_failures_count_as_printed_and_have_no_latency():
@@ -167,9 +158,6 @@ def test_a_verdict_that_agrees_with_the_printed_figure_has_no_reason():
 def test_a_rarer_kind_that_hangs_voids_the_test_only_if_it_blocks_every_client_at_the_end():
     args = (*TIMED, "--mix", "honest=19,ask=1", "--clients", "4")
     limits = "failed<1% p95<1s"
-    assert_verdicts(failing("unanswered", 4, "ask"), missed=limits, args=args)
-    assert_verdicts(failing("unanswered", 3, "ask"), met=limits, args=args)
-    assert_verdicts(failing("timeout", 8, "ask"), met=limits, args=args)
-    partly_timed_out = failing("unanswered", 1, "ask")
-    partly_timed_out.errors["ask", "timeout"] = 3
-    assert_verdicts(partly_timed_out, missed=limits, args=args)
+    assert_verdicts(failing("timeout", 4, "ask", elapsed_s=12.0), missed=limits, args=args)
+    assert_verdicts(failing("timeout", 3, "ask", elapsed_s=12.0), met=limits, args=args)
+    assert_verdicts(failing("timeout", 8, "ask", elapsed_s=9.0), met=limits, args=args)

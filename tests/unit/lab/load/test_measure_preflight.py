@@ -1,5 +1,7 @@
 """The preflight finds why a node does not answer a silent client, however short the test."""
 
+from random import Random
+
 import pytest
 from gevent.event import Event
 
@@ -33,7 +35,7 @@ def run(monkeypatch):
 
         monkeypatch.setattr(LoadContext, "exchange", exchange)
         options = parse_options(["127.0.0.1:5001", "--duration-s", "0.1"])
-        return measure.run_preflight(options, options.target, Event())
+        return measure.run_preflight(options, LoadContext(options.target, 10.0, Random()), Event())
 
     return start
 

@@ -15,7 +15,7 @@ STALL = {"longest_stall_s": 2.0, "longest_gap_s": 2.0}
 
 
 def worker(latency_s=0.001, pulls=100, **fields):
-    tally = Tally(elapsed_s=2.0, active_at=2.0, busy_s=pulls * latency_s)
+    tally = Tally(elapsed_s=2.0, busy_s=pulls * latency_s)
     for _ in range(pulls):
         tally.count_start("honest")
         tally.count_answer("honest", latency_s)
@@ -71,6 +71,13 @@ def test_the_hello_wait_is_named_only_if_the_idle_node_showed_it(tally, baseline
 )
 def test_each_observed_cause_has_one_note(result, cause, is_generator):
     assert (list(find_notes(result)), result.was_bottleneck) == ([cause], is_generator)
+
+
+@pytest.mark.parametrize("mix", ["honest=1", "pull=1", "ask=1,slow=1"])
+def test_plaintext_against_a_node_that_prefers_tls_is_named_for_every_mix(mix):
+    result = summary(worker(0.201), args=("--mix", mix), baseline=Baseline(0.2, waits_for_hello=True))
+    (note,) = find_notes(result).values()
+    assert "Its members then use TLS" in note
 
 
 def test_clients_are_too_few_only_if_pulls_did_not_queue_at_the_node():

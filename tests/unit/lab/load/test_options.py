@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gossip.common.config.secret_file import format_secrets, generate_secret
 from gossip.lab.load.clients import CLIENT_KINDS
 from gossip.lab.load.options import distribute_clients, parse_mix, parse_options
 from gossip.lab.load.report import format_summary, summary_to_json
@@ -71,6 +72,49 @@ def test_a_host_name_leads_to_the_address_that_listens(monkeypatch):
     with FakePeer(sends(b"")) as node:
         resolve_names_to(monkeypatch, "127.0.0.2", node.address.host, "127.0.0.3")
         assert parse_options([f"seed.test:{node.address.port}"]).target == node.address
+
+
+# TLS.
+
+
+@pytest.fixture
+def secret(tmp_path):
+    (tmp_path / "secret").write_text(format_secrets([generate_secret()]))
+    return tmp_path / "secret"
+
+
+@pytest.mark.parametrize(
+    ("args", "clients"), [((), 20), (("--clients", "300"), 300), (("--rate", "5"), 1000), (("--ramp",), 1000)]
+)
+def test_a_closed_loop_with_tls_has_too_few_clients_to_be_shed(args, clients, secret):
+    assert parse_options(["--spawn", "--secret", str(secret), *args]).total_clients == clients
+    assert parse_options(["--spawn"]).total_clients == 1000
+
+
+def test_the_clients_of_a_spawned_node_that_prefers_tls_use_it(secret):
+    result = summary("--secret", str(secret))
+    assert "transport    TLS" in format_summary(result)
+    assert summary_to_json(summary())["transport"] == "plaintext"
+    assert parse_options(["--spawn", f"--set=tls.secret={secret}", "--set=tls.mode=prefer"]).tls is not None
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        '[node]\ncluster = "${NO_SUCH_VARIABLE:?required}"',
+        '[notify]\nurls = ["${NO_SUCH_VARIABLE}"]',
+        '[log]\nsinks = ["http://127.0.0.1:8099/in"]',
+    ],
+    ids=["variable", "receiver", "spool"],
+)
+def test_only_the_tls_section_of_a_nodes_settings_is_read(other, secret, tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv("SECRET", str(secret))
+    (tmp_path / "a.toml").write_text(f'{other}\n[tls]\nsecret = "${{SECRET}}"\n')
+    args = ["127.0.0.1:5001", "-c", str(tmp_path)]
+    assert parse_options(args).tls is not None
+    for text, message in (('[tls]\nmode = "sometimes"', "b.toml: tls.mode"), ("[tls", "b.toml: ")):
+        (tmp_path / "b.toml").write_text(text)
+        assert message in refused_in_one_line(parse_options, args, capsys)
 
 
 # Client distribution and the report.

@@ -50,6 +50,7 @@ def test_the_rate_rises_until_the_node_no_longer_keeps_up():
 
 def test_an_interrupted_step_is_discarded_and_meets_no_limit():
     assert ramp_of(node(interrupted=True)).steps == []
+    assert ramp_of(node(interrupted=True)).exit_status == 130
     assert ramp_of(node(interrupted=True), "p99<1s").exit_status == 3
 
 
@@ -163,3 +164,25 @@ def test_a_killed_worker_ends_the_ramp_without_blaming_the_node():
     assert ([step.rate for step in ramp.steps], ramp.exit_status) == ([100, 150, 225], 1)
     *_, note, conclusion = format_ramp(ramp)
     assert "killed by signal 9" in note and "at least 150 pulls/s" in conclusion
+
+
+@pytest.mark.parametrize("sign", ["overloaded", "backlog"])
+def test_overload_ends_a_ramp_but_fails_it_only_in_the_first_step(sign):
+    def overloaded_above(capacity):
+        def run(options):
+            summary = node(capacity)(options)
+            (tally,) = summary.worker_tallies
+            excess = max(0, int(options.rate - capacity))
+            if sign == "backlog":
+                tally.missed = excess
+            else:
+                tally.errors["honest", sign] = excess
+            return summary
+
+        return run
+
+    ramp = ramp_of(overloaded_above(500))
+    assert ramp.exit_status == 0
+    assert format_ramp(ramp)[-1] == f"The node keeps up with {ramp.max_sustained_rate:,.0f} pulls/s."
+    assert ramp_of(overloaded_above(20), "p1<1s").exit_status != 0
+    assert ramp_of(overloaded_above(20)).exit_status == 1

@@ -28,7 +28,7 @@ def monitor(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., LoadConte
         monkeypatch.setattr(stalls, "read_usage", lambda _: ProcessUsage(1.0, 1, 1.0))
         load = LoadContext(Address("127.0.0.1", 1), 60.0, Random())
         load.tally.count_start("honest")
-        running.append(gevent.spawn(StallMonitor(load, 1, "honest").run))
+        running.append(gevent.spawn(StallMonitor(load, 1, "honest", 0.5).run))
         gevent.sleep(0)
         return load
 
@@ -49,7 +49,7 @@ def test_a_node_that_answers_nobody_has_stalled(monitor):
 def test_a_node_that_answers_a_new_connection_has_not_stalled(monitor):
     canaries = []
     tally = monitor(lambda: canaries.append(1)).tally
-    wait_until(lambda: len(canaries) == 3, "three canaries")
+    wait_until(lambda: len(canaries) >= 3, "three canaries")
     assert tally.longest_stall_s == 0
 
 
@@ -58,7 +58,7 @@ def test_a_node_that_hangs_only_for_the_monitored_kind_has_stalled(kind, monkeyp
     monkeypatch.setattr(LoadContext, "exchange", lambda _, request: request and Event().wait())
     load = LoadContext(Address("127.0.0.1", 1), 60.0, Random())
     load.tally.count_start(kind)
-    running = gevent.spawn(StallMonitor(load, None, kind).run)
+    running = gevent.spawn(StallMonitor(load, None, kind, 0.5).run)
     try:
         wait_until(lambda: load.tally.longest_stall_s, "the stall")
     finally:

@@ -9,6 +9,7 @@ from time import monotonic
 import gevent
 import pytest
 from gevent.event import AsyncResult, Event
+from gevent.lock import Semaphore
 from gevent.monkey import get_original
 
 from gossip.lab.load import worker
@@ -98,7 +99,7 @@ def run_worker(monkeypatch):
         running = Worker(WorkerJob(options, options.target, shard, None))
         if options.warmup_s:
             running.warm_up()
-        running.run(PullSchedule(monotonic(), options.pulls, None, options.rate))
+        running.run(PullSchedule(monotonic(), options.pulls, options.duration_s, options.rate))
         return running.load.tally
 
     with open(reading) as stdin, open(writing, "w") as parent:
@@ -199,7 +200,7 @@ def test_a_reply_that_arrived_in_the_warm_up_does_not_count(run_worker, monkeypa
 
     monkeypatch.setitem(PULLING_CLIENTS, "honest", pull)
     monkeypatch.setattr(worker, "_HANGS_S", 600.0)
-    monkeypatch.setattr(worker, "_GRACE_S", 600.0)
+    monkeypatch.setattr(worker, "GRACE_S", 600.0)
     assert run_worker("--clients", "50", "--warmup-s", "0.001", "--pulls", "50").pulls == 50
     assert not any(counted_without_work)
 
@@ -212,3 +213,23 @@ def test_the_canary_makes_the_commonest_pull_even_if_another_blocks_every_client
     monkeypatch.setitem(PULLING_CLIENTS, "ask", lambda _: sent.wait())
     run_worker("--mix", "pull=9,ask=1", "--clients", "2", "--pulls", "20")
     assert sent.get() == b"pull"
+
+
+def test_a_slow_pull_at_the_end_is_answered_while_the_node_responds(run_worker, monkeypatch):
+    canaries = Semaphore(0)
+    monkeypatch.setattr(LoadContext, "exchange", lambda *_: canaries.release())
+    monkeypatch.setitem(PULLING_CLIENTS, "honest", lambda _: canaries.acquire())
+    monkeypatch.setattr(worker, "GRACE_S", 0.001)
+    monkeypatch.setattr(worker, "_CATCH_UP_S", 600.0)
+    tally = run_worker("--clients", "1", "--rate", "1", "--duration-s", "0.1")
+    assert tally.pulls == tally.connections.total() == 1
+
+
+def test_the_pulls_of_a_node_that_hangs_are_abandoned(run_worker, monkeypatch):
+    monkeypatch.setattr(LoadContext, "exchange", lambda *_: Event().wait())
+    monkeypatch.setitem(PULLING_CLIENTS, "honest", lambda _: Event().wait())
+    monkeypatch.setattr(worker, "GRACE_S", 0.001)
+    monkeypatch.setattr(worker, "_HANGS_S", 0.0)
+    monkeypatch.setattr(worker, "_CATCH_UP_S", 600.0)
+    tally = run_worker("--clients", "1", "--rate", "1", "--duration-s", "0.1")
+    assert tally.errors == {("honest", "unanswered"): 1}
