@@ -25,7 +25,7 @@ from gossip.common.util.program import program_command
 from gossip.common.util.tables import align_columns
 from gossip.common.util.terminal import print_lines, print_note
 from gossip.lab.sim import plot, results, scorecard, workers
-from gossip.lab.sim.recorder import record_scenario
+from gossip.lab.sim.recorder import open_recording
 from gossip.lab.sim.scenario import (
     Links,
     Scenario,
@@ -136,10 +136,8 @@ def _run_trials(scenario: Scenario, args: argparse.Namespace) -> results.RunSumm
     paint = progress.make_progress_callback(args.trials)
     runs: list[results.RunResult] = []
     if args.trials == 1 and args.dask is None:  # in this process, which can show progress within the run
-        attempt = (
-            run_scenario if args.record is None else partial(record_scenario, Path(expand_path(args.record)))
-        )
-        runs.append(attempt(scenario, lambda share: paint(0, share)))
+        with open_recording(None if args.record is None else Path(expand_path(args.record))) as record:
+            runs.append(run_scenario(scenario, partial(paint, 0), record))
     else:
         seeded = [replace(scenario, seed=scenario.seed + number) for number in range(args.trials)]
         with workers.create_executor(args.jobs, args.dask) as pool:

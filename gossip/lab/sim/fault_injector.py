@@ -134,7 +134,7 @@ class FaultInjector:
             return
         if fault.how == "leave":
             self._detection.track_death(address)
-            self._world.apply_output(sim_node, sim_node.node.handle_stop(self._world.read_clock(sim_node)))
+            self._world.handle(sim_node, sim_node.node.handle_stop)
             sim_node.timers.clear()
             generation = sim_node.generation
             self._world.call_at(self._world.now + _LEAVING_S, lambda: self._kill(address, fault, generation))

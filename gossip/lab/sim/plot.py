@@ -102,7 +102,9 @@ def draw_charts(found: Mapping[str, tuple[Scenario, RunSummary]], title: str, pa
     if is_poisoned:
         for at, (label, (_, summary)) in enumerate(found.items()):
             rounds = range(1, len(summary.poisoned) + 1)
-            charts[1].plot(rounds, summary.poisoned, color=f"C{at}", linestyle=_line_style(at), label=label)
+            charts[1].plot(
+                rounds, summary.poisoned, color=f"C{at}", linestyle=_DASHES[at % len(_DASHES)], label=label
+            )
         charts[1].set(xlabel="round of the run", ylabel="share of beliefs that are false", ylim=(-0.02, 1.02))
         charts[1].legend()
     try:
@@ -138,7 +140,7 @@ def _draw_spread(chart: Any, found: Mapping[str, tuple[Scenario, RunSummary]]) -
     unit, per_s = ("ms", 1000) if max(ends_s) < 1 else ("s", 1)
     for at, (label, (simulated, expected)) in enumerate(drawn.items()):
         for curve, name, style in (
-            (simulated, label, {"linestyle": _line_style(at), "linewidth": 2}),
+            (simulated, label, {"linestyle": _DASHES[at % len(_DASHES)], "linewidth": 2}),
             (expected, f"{label}: theory", {"linestyle": ":", "linewidth": 1.2}),
         ):
             times = [per_s * when for when, _ in curve]
@@ -151,7 +153,3 @@ def _draw_spread(chart: Any, found: Mapping[str, tuple[Scenario, RunSummary]]) -
     else:
         chart.set_xlim(0, None)
     chart.legend()
-
-
-def _line_style(at: int) -> Any:
-    return _DASHES[at % len(_DASHES)]

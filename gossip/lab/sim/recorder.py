@@ -7,7 +7,8 @@ To make the recording self-contained, each node's log begins with a `picture` li
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 import msgspec
@@ -18,9 +19,6 @@ from gossip.core.events import Event, to_json_fields
 from gossip.core.wire.address import Address
 from gossip.lab.sim.clock import EPOCH
 from gossip.lab.sim.node import SimNode
-from gossip.lab.sim.results import RunResult
-from gossip.lab.sim.scenario import Scenario
-from gossip.lab.sim.simulation import ProgressCallback, run_scenario
 from gossip.lab.sim.world import SimulatedWorld
 from gossip.server.log.daemon_events import NodeStopped
 from gossip.server.log.logger import encode_line, format_timestamp
@@ -62,7 +60,7 @@ class Recorder:
         self, node: Address, runs: bool, strategy: str | None, trust: str, rows: Sequence[PictureRow]
     ) -> None:
         """Write a `picture` line: a node's whole table, with the node itself as the first row."""
-        head = {"ts": self._format_timestamp(self._world.now), "event": "picture", "node": str(node)}
+        head = {"ts": format_virtual_time(self._world.now), "event": "picture", "node": str(node)}
         picture = {"runs": runs, "strategy": strategy, "trust": trust, "rows": rows}
         self._write(msgspec.json.encode(head | picture) + b"\n")
 
@@ -73,7 +71,7 @@ class Recorder:
         """Write the log line of an event at the virtual time `at`. `generation` goes into its id."""
         self._line_counts[node] += 1
         line = {
-            "ts": self._format_timestamp(at),
+            "ts": format_virtual_time(at),
             "level": event.level,
             "event": event.log_name,
             "node": str(node),
@@ -81,15 +79,20 @@ class Recorder:
         }
         self._write(encode_line(line | to_json_fields(event)))
 
-    def _format_timestamp(self, at: float) -> str:
-        """Format a virtual time as a log timestamp."""
-        return format_timestamp(round((EPOCH + at) * 1_000_000) * 1000)
+
+def format_virtual_time(at: float) -> str:
+    """Format a virtual time as a log timestamp."""
+    return format_timestamp(round((EPOCH + at) * 1_000_000) * 1000)
 
 
-def record_scenario(path: Path, scenario: Scenario, on_progress: ProgressCallback) -> RunResult:
-    """Run a scenario while writing its log to `path`. Raise ConfigError if the file cannot be written."""
+@contextmanager
+def open_recording(path: Path | None) -> Iterator[Callable[[SimulatedWorld], Recorder | None]]:
+    """Yield a function that records a world to `path`, if any. Raise ConfigError if it cannot be written."""
+    if path is None:
+        yield lambda _: None
+        return
     try:
         with open(path, "wb", opener=open_private) as file:
-            return run_scenario(scenario, on_progress, lambda world: Recorder(world, file.write))
+            yield lambda world: Recorder(world, file.write)
     except OSError as error:
         raise ConfigError(f"--record {path}: can't be written ({error.strerror})") from None

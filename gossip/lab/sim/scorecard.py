@@ -326,13 +326,9 @@ def _format_worst_result(played: Sequence[Cell]) -> str:
         (max(cell.news_p50_x or 0.0 for cell in here), "time"),
         (max(cell.pulls_x or 0.0 for cell in here), "calls"),
     )
-    return (
-        "nothing"
-        if most < _SIGNIFICANT_RATIO
-        else f"{most:.1f} x {of}"
-        if math.isfinite(most)
-        else "news is lost"
-    )
+    if most < _SIGNIFICANT_RATIO:
+        return "nothing"
+    return f"{most:.1f} x {of}" if math.isfinite(most) else "news is lost"
 
 
 def scorecard_to_json(cells: Sequence[Cell]) -> dict[str, object]:

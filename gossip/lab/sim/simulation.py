@@ -189,8 +189,7 @@ class _Simulation:
         """Start the scenario's attack on a node if it is a live liar and the warm-up is over."""
         sim_node = self.world.nodes[address]
         if self._lying and address in self._roster.liars and sim_node.alive:
-            out = sim_node.node.set_strategy(self._scenario.attack, self.world.read_clock(sim_node))
-            self.world.apply_output(sim_node, out)
+            self.world.handle(sim_node, sim_node.node.set_strategy, self._scenario.attack)
 
     def _change_random_state(self) -> None:
         """Change the state of a random honest node, and time the change's spread."""

@@ -9,7 +9,7 @@ from functools import partial
 from itertools import count
 from math import inf
 from random import Random
-from typing import Protocol
+from typing import Protocol, TypeVarTuple
 
 from gossip.core.dissemination.heartbeats import SilenceRule, derive_silence_rule
 from gossip.core.effects import Instant, Output, SendLeave
@@ -22,6 +22,7 @@ from gossip.lab.sim.node import SimNode
 
 _WATCH_S = 2.0  # how often to check whether the tickers are still needed
 _MAX_RETRANSMISSION_S = 120.0
+_Args = TypeVarTuple("_Args")
 
 
 class World(Protocol):
@@ -41,9 +42,9 @@ class World(Protocol):
 
     def find_node(self, address: Address) -> SimNode | None: ...
 
-    def read_clock(self, sim_node: SimNode) -> Instant: ...
-
-    def apply_output(self, sim_node: SimNode, out: Output) -> None: ...
+    def handle(
+        self, sim_node: SimNode, handler: Callable[[*_Args, Instant], Output], *args: *_Args
+    ) -> None: ...
 
 
 @dataclass(slots=True, eq=False)
@@ -166,19 +167,16 @@ class SimulatedStreams:
                 conclude(None)
 
         world.call_at(world.now + back_s, answer)
-        out = target.node.handle_inbound_stream(
-            server_end.stream_id, client.address.host, hello, world.read_clock(target)
+        world.handle(
+            target, target.node.handle_inbound_stream, server_end.stream_id, client.address.host, hello
         )
-        world.apply_output(target, out)
 
     def _report_dial(self, client: SimNode, peer: Address, end: StreamEnd | None) -> None:
         """Pass the outcome of a dial to the client's core."""
-        now = self._world.read_clock(client)
         if end is not None and end.is_open:
-            out = client.node.handle_outbound_stream(end.stream_id, peer, now)
+            self._world.handle(client, client.node.handle_outbound_stream, end.stream_id, peer)
         else:
-            out = client.node.handle_dial_failure(peer, now)
-        self._world.apply_output(client, out)
+            self._world.handle(client, client.node.handle_dial_failure, peer)
 
     def send_leave(self, client: SimNode, leave: SendLeave) -> None:
         """Deliver a hello, a leave record and the stream's end at once, although the client has stopped."""
@@ -190,12 +188,9 @@ class SimulatedStreams:
         def arrive() -> None:
             stream_id = next(self._stream_ids)
             node = target.node
-            now = world.read_clock(target)
-            world.apply_output(
-                target, node.handle_inbound_stream(stream_id, client.address.host, leave.hello, now)
-            )
-            world.apply_output(target, node.handle_stream_lines(stream_id, [leave.line], now))
-            world.apply_output(target, node.handle_stream_end(stream_id, now))
+            world.handle(target, node.handle_inbound_stream, stream_id, client.address.host, leave.hello)
+            world.handle(target, node.handle_stream_lines, stream_id, [leave.line])
+            world.handle(target, node.handle_stream_end, stream_id)
 
         arrives = world.now + self._network.draw_delay_s(client.address, leave.peer)
         world.call_at(arrives, partial(world.when_awake, target, target.generation, arrive))
@@ -274,10 +269,7 @@ class SimulatedStreams:
                 data = b"".join(arriving)
                 world.bytes_read += len(data)
                 lines = data.split(b"\n")[:-1]
-                now = world.read_clock(other.owner)
-                world.apply_output(
-                    other.owner, other.owner.node.handle_stream_lines(other.stream_id, lines, now)
-                )
+                world.handle(other.owner, other.owner.node.handle_stream_lines, other.stream_id, lines)
 
         world.call_at(end.last_arrival_s, lambda: world.when_awake(other.owner, other.generation, arrive))
 
@@ -312,14 +304,13 @@ class SimulatedStreams:
         world = self._world
         other = end.other
         delay_s = self._network.draw_delay_s(end.owner.address, other.owner.address)
-        other.has_data = (
-            True  # heartbeats have no latency here, so the close's delay must not look like a gap
-        )
+        # Heartbeats have no latency here, so the close's delay must not look like a gap.
+        other.has_data = True
 
         def arrive() -> None:
             if other.is_open:
                 self._remove(other)
-                self._report_end(other)
+                world.handle(other.owner, other.owner.node.handle_stream_end, other.stream_id)
 
         at = max(end.last_arrival_s, world.now + delay_s)
         world.call_at(at, lambda: world.when_awake(other.owner, other.generation, arrive))
@@ -328,11 +319,7 @@ class SimulatedStreams:
         """Close an end that has timed out or was reset, and notify its core."""
         if end.is_open:
             self.close(end.stream_id)
-            self._report_end(end)
-
-    def _report_end(self, end: StreamEnd) -> None:
-        out = end.owner.node.handle_stream_end(end.stream_id, self._world.read_clock(end.owner))
-        self._world.apply_output(end.owner, out)
+            self._world.handle(end.owner, end.owner.node.handle_stream_end, end.stream_id)
 
     # Heartbeats.
 
@@ -403,5 +390,4 @@ class SimulatedStreams:
                 self._break(end)
                 return
         if end.silent_ticks == rule.quiet_ticks:
-            out = end.owner.node.handle_missed_heartbeat(end.stream_id, self._world.read_clock(end.owner))
-            self._world.apply_output(end.owner, out)
+            self._world.handle(end.owner, end.owner.node.handle_missed_heartbeat, end.stream_id)

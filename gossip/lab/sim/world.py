@@ -13,6 +13,7 @@ from collections.abc import Callable, Container
 from functools import lru_cache
 from math import inf
 from random import Random
+from typing import TypeVarTuple
 
 from msgspec.structs import replace
 
@@ -35,6 +36,7 @@ from gossip.lab.sim.streams import SimulatedStreams
 from gossip.server.net.signatures import Ed25519
 
 _SAVE_EVERY_S = 1.0  # as the daemon's snapshot writer does
+_Args = TypeVarTuple("_Args")
 EventObserver = Callable[[SimNode, Event, float], None]
 NodeCallback = Callable[[SimNode], object]
 
@@ -166,7 +168,7 @@ class SimulatedWorld(Scheduler):
 
         def begin() -> None:
             if sim_node.generation == generation:
-                self.apply_output(sim_node, sim_node.node.handle_start(self.read_clock(sim_node)))
+                self.handle(sim_node, sim_node.node.handle_start)
 
         if self.cpus is not None:
             self.cpus.run(sim_node.address, self.cpus.limit.start_s, begin)
@@ -182,7 +184,7 @@ class SimulatedWorld(Scheduler):
     def stop(self, address: Address) -> None:
         """Stop a node gracefully: it announces its leave, closes its streams and saves its snapshot."""
         sim_node = self.nodes[address]
-        self.apply_output(sim_node, sim_node.node.handle_stop(self.read_clock(sim_node)))
+        self.handle(sim_node, sim_node.node.handle_stop)
         sim_node.snapshot = sim_node.node.snapshot(self.read_clock(sim_node))
         self.kill(address)
 
@@ -252,6 +254,10 @@ class SimulatedWorld(Scheduler):
 
     # Applying effects.
 
+    def handle(self, sim_node: SimNode, handler: Callable[[*_Args, Instant], Output], *args: *_Args) -> None:
+        """Call a handler of a node's core with `args` and the node's time, and apply its output."""
+        self.apply_output(sim_node, handler(*args, self.read_clock(sim_node)))
+
     def apply_output(self, sim_node: SimNode, out: Output) -> None:
         """Pass the events of a handler's output to the observers, then apply its effects."""
         self._report_new_record(sim_node)
@@ -296,7 +302,7 @@ class SimulatedWorld(Scheduler):
                 self._set_aliases(sim_node, addresses)
             case fx.ResolveJoinNames():
                 names = [Address.parse(name) for name in sim_node.settings.node.join]
-                self.apply_output(sim_node, sim_node.node.handle_join(names, self.read_clock(sim_node)))
+                self.handle(sim_node, sim_node.node.handle_join, names)
 
     def _report_sent(self, data: bytes) -> None:
         """Pass outgoing bytes to the `on_send` listeners."""

@@ -9,22 +9,20 @@ from __future__ import annotations
 import os
 from collections import deque
 from collections.abc import Iterator, Sequence
-from contextlib import closing, nullcontext
+from contextlib import closing
 from pathlib import Path
 from random import Random
 from statistics import mean
 from typing import Any, NamedTuple
 
 from gossip.common.config.loader import ConfigError
-from gossip.common.util.paths import open_private
 from gossip.core import events as ev
 from gossip.core.text import printable
 from gossip.core.wire.address import DEFAULT_PORT, Address
 from gossip.core.wire.entry import Entry
-from gossip.lab.sim.clock import EPOCH
 from gossip.lab.sim.invariants import GroundTruth, InvariantViolation
 from gossip.lab.sim.node import SimNode
-from gossip.lab.sim.recorder import Recorder
+from gossip.lab.sim.recorder import format_virtual_time, open_recording
 from gossip.lab.sim.scenario import Scenario
 from gossip.lab.sim.simulation import ProgressCallback, run_scenario
 from gossip.lab.sim.student.node import (
@@ -35,7 +33,6 @@ from gossip.lab.sim.student.node import (
     record_student_node,
 )
 from gossip.lab.sim.world import SimulatedWorld
-from gossip.server.log.logger import format_timestamp
 
 DEFAULT_SCENARIO = "own_node"  # unless the user names another
 
@@ -219,25 +216,22 @@ def grade_program(
         graders[0].printed.extend(graders[0].make_remark(printable(line, _LINE_MAX)) for line in lines)
 
     def on_setup(world: SimulatedWorld) -> None:
-        recorder = Recorder(world, file.write) if file else None  # first, so that it misses nothing
+        recorder = record(world)  # first, so that it misses nothing
         student = StudentNode(world, program, scenario.settings, Random(f"{scenario.seed} guest"))
         graders.append(Grader(world, student))
         if recorder:
             record_student_node(world, recorder, student)
 
-    try:
-        with (
-            open(recording, "wb", opener=open_private) if recording else nullcontext() as file,
-            closing(StudentProgram(path, scenario.seed, note_printed)) as program,
-        ):
-            violation = run_scenario(scenario, on_progress, on_setup).violation
-            (grader,) = graders
-            try:
-                grader.finish(rounds=10 + 3 * scenario.nodes)  # the node pulls from one member per round
-            except InvariantViolation as found:
-                violation = violation or str(found)
-    except OSError as error:
-        raise ConfigError(f"--record {recording}: can't be written ({error.strerror})") from None
+    with (
+        open_recording(recording or None) as record,
+        closing(StudentProgram(path, scenario.seed, note_printed)) as program,
+    ):
+        violation = run_scenario(scenario, on_progress, on_setup).violation
+        (grader,) = graders
+        try:
+            grader.finish(rounds=10 + 3 * scenario.nodes)  # the node pulls from one member per round
+        except InvariantViolation as found:
+            violation = violation or str(found)
     grader.violation = violation
     return grader
 
@@ -250,7 +244,7 @@ def format_grade(grader: Grader, scenario: Scenario, *, is_recorded: bool) -> It
     yield f"Your node is {STUDENT_ADDRESS.host}, among {scenario.nodes} others, {liars}; seed {scenario.seed}"
     yield ""
     for number, at, text in remarks[:_REMARKS_MAX]:
-        time = f" ({format_timestamp(round((EPOCH + at) * 1e9))[11:19]})" if is_recorded else ""
+        time = f" ({format_virtual_time(at)[11:19]})" if is_recorded else ""
         yield f"round {number}{time}: {text}"
     if len(remarks) > _REMARKS_MAX:
         yield f"... and {len(remarks) - _REMARKS_MAX} times more, the last time in round {remarks[-1].round}"

@@ -168,7 +168,7 @@ class StudentNode(Endpoint):
         world.add_guest(self)
         seeds = self._rng.sample([*world.nodes.values()], min(_SEEDS, len(world.nodes)))
         for seed in seeds:
-            world.apply_output(seed, seed.node.connect(STUDENT_ADDRESS, world.read_clock(seed)))
+            world.handle(seed, seed.node.connect, STUDENT_ADDRESS)
         self.believed = self._program.call_for_table(
             "start", str(STUDENT_ADDRESS), [str(seed.address) for seed in seeds]
         )
