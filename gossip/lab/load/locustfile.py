@@ -114,25 +114,19 @@ def assign_weights(environment: Environment, **_: object) -> None:
         client.weight = counts.get(kind, 0)
 
 
-def prepare_verdict(environment: Environment, **_: object) -> None:
-    """Make a starting test wait for its pending pulls at the end, and fail if it ends before `--run-time`.
-
-    Locust would drop those pulls, and pass a node that has answered none.
-    """
+def await_pending_pulls(environment: Environment, **_: object) -> None:
+    """Make a test wait for its last pulls. Locust would drop them, and pass a node that answered none."""
     options: Any = environment.parsed_options
-    _stopping.clear()
     environment.stop_timeout = options.stop_timeout or options.timeout_s + GRACE_S
-    # Locust's timer starts a moment before the test, or while the master distributes it.
-    ends_at = monotonic() + (options.run_time or 0) - GRACE_S
+    _stopping.clear()
 
-    def stop(**_: object) -> None:
-        if options.headless and not options.worker and not _stopping.is_set() and monotonic() < ends_at:
-            has_failed = environment.stats.total.num_failures > 0
-            environment.process_exit_code = decide_exit_status(has_failed=has_failed, is_interrupted=True)
-        _stopping.set()
 
-    environment.events.test_stopping.add_listener(stop)
-    environment.events.quitting.add_listener(stop)  # after a signal, this comes first
+def fail_if_interrupted(environment: Environment, **_: object) -> None:
+    """Set the exit status if Locust quits during a test that has a `--run-time`, as it does on a signal."""
+    options: Any = environment.parsed_options
+    if options.run_time and not options.worker and not _stopping.is_set():
+        has_failed = environment.stats.total.num_failures > 0
+        environment.process_exit_code = decide_exit_status(has_failed=has_failed, is_interrupted=True)
 
 
 keep_fractions_of_milliseconds()
@@ -142,6 +136,10 @@ events.init_command_line_parser.add_listener(
     partial(add_credential_arguments, default=SUPPRESS, include_in_web_ui=False)
 )
 events.init.add_listener(check_arguments)
+# gevent's timers count from its last iteration, so the time of the imports would shorten `--run-time`.
+events.init.add_listener(lambda **_: gevent.get_hub().loop.update_now())
 events.test_start.add_listener(assign_weights)
-events.test_start.add_listener(prepare_verdict)
+events.test_start.add_listener(await_pending_pulls)
+events.test_stopping.add_listener(lambda **_: _stopping.set())
+events.quitting.add_listener(fail_if_interrupted)
 events.test_start.add_listener(lambda **_: _shared_context.cache_clear())  # the web form may change options
