@@ -132,6 +132,8 @@ def compare_versions(
             summaries.append([summary for summary, _ in results])
             for counts, (summary, _) in zip(failures, results, strict=True):
                 counts.update(summary.failed_pulls)
+                if summary.has_unexpected_failures and summary.outcomes.unfinished:
+                    counts[options.commonest_pull, "unfinished"] += summary.outcomes.unfinished
             on_round_done(number + 1)
     comparisons = {}
     for name in _METRIC_LABELS:
