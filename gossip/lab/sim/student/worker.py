@@ -18,8 +18,9 @@ import signal
 import sys
 import traceback
 from contextlib import suppress
-from importlib.machinery import SourceFileLoader
-from importlib.util import module_from_spec, spec_from_file_location
+from importlib import import_module
+from importlib.machinery import ModuleSpec, SourceFileLoader
+from importlib.util import spec_from_loader
 from io import TextIOBase
 from types import FrameType, ModuleType, TracebackType
 from typing import Any, NoReturn
@@ -32,6 +33,16 @@ _WAIT_S = 10.0  # wall-clock seconds, to catch a program that sleeps
 _MEMORY_BYTES = 2 << 30
 _PRINTED_MAX = 2_000  # characters per call
 _MODULE_NAME = "own_node"
+
+
+class _ProgramFinder:
+    """An import finder that makes the student's file importable as _MODULE_NAME, whatever it is called."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+
+    def find_spec(self, name: str, path: object, target: object = None) -> ModuleSpec | None:
+        return spec_from_loader(name, SourceFileLoader(name, self._path)) if name == _MODULE_NAME else None
 
 
 class _CapturedOutput(TextIOBase):
@@ -83,11 +94,8 @@ class _Worker:
 
     def _load(self) -> ModuleType:
         """Import the student's file, and abort if a required function is missing."""
-        loader = SourceFileLoader(_MODULE_NAME, self._path)  # whatever the file is called
-        spec = spec_from_file_location(_MODULE_NAME, self._path, loader=loader)
-        assert spec is not None
-        program = sys.modules[_MODULE_NAME] = module_from_spec(spec)
-        loader.exec_module(program)
+        sys.meta_path.insert(0, _ProgramFinder(self._path))
+        program = import_module(_MODULE_NAME)
         for name in FUNCTIONS:
             if not callable(getattr(program, name, None)):
                 self._abort(f"has no function {name}()")
