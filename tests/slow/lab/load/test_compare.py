@@ -96,3 +96,16 @@ def test_a_comparison_that_fails_reports_its_finished_rounds(monkeypatch, capsys
     assert command.main(["--against", str(ROOT), "--clients", "1", "--json"]) == 1
     report = json.loads(capsys.readouterr().out)
     assert report["rounds"] == 2 and cause in report["notes"][0]
+
+
+@pytest.mark.parametrize(
+    ("missed", "is_interrupted", "status"), [(0, False, 0), (9, False, 1), (0, True, 130)]
+)
+def test_a_comparison_passes_by_the_rule_of_a_single_test(missed, is_interrupted, status, monkeypatch):
+    def run_round(options, _programs, interrupted):
+        if is_interrupted:
+            interrupted.set()
+        return [(LoadSummary("x", options, [Tally(elapsed_s=1.0, missed=missed)], None, False), 1.0)] * 2
+
+    monkeypatch.setattr(compare, "_run_round", run_round)
+    assert command.main(["--against", str(ROOT), "--clients", "2", "--rate", "9"]) == status
