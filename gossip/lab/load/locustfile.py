@@ -1,6 +1,7 @@
 """A locustfile that runs the clients of `gossipd.py load` as Locust users, for tests from many hosts.
 
 Each pull is one Locust request. As in `load`, misbehaving clients count towards neither rate nor latency.
+The exit status follows the rule of `load`: pending pulls get their outcome, and an interrupted test fails.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from time import monotonic
 from typing import Any
 
 import gevent
+from gevent.event import Event
 from gevent.lock import Semaphore
 from locust import User, events, task
 from locust.env import Environment
@@ -29,9 +31,11 @@ from gossip.lab.load.options import (
     prepare_tls,
     read_tls_settings,
 )
-from gossip.lab.load.tally import ERROR_PAUSE_S, BadReply, error_reason
+from gossip.lab.load.summary import GRACE_S, decide_exit_status
+from gossip.lab.load.tally import ERROR_PAUSE_S, TIMEOUT_REASONS, BadReply, error_reason
 
 _PREPARING = Semaphore()  # otherwise every user would resolve the host and read the secret at once
+_stopping = Event()
 _speaks_http = cache(speaks_http)
 
 
@@ -54,9 +58,14 @@ class Client(User):
             CLIENT_KINDS[self.kind](self._load)
         except (OSError, BadReply) as error:
             problem = error_reason(error)
-        if self.kind in PULLING_CLIENTS:
+        # Locust's rate extends to the last reply, so one slow reply after the end would lower it.
+        if self.kind in PULLING_CLIENTS and (problem or not _stopping.is_set()):
             last_valid = self._load.checkers[self.kind].last_valid
-            if not last_valid and _speaks_http(self._load.target, self._load.timeout_s):
+            if (
+                not last_valid
+                and problem not in TIMEOUT_REASONS
+                and _speaks_http(self._load.target, self._load.timeout_s)
+            ):
                 problem = f"{self._load.target} {HTTP_PROBLEM}"
             self.environment.events.request.fire(
                 request_type="pull",
@@ -105,6 +114,21 @@ def assign_weights(environment: Environment, **_: object) -> None:
         client.weight = counts.get(kind, 0)
 
 
+def await_pending_pulls(environment: Environment, **_: object) -> None:
+    """Make a test wait for its last pulls. Locust would drop them, and pass a node that answered none."""
+    options: Any = environment.parsed_options
+    environment.stop_timeout = options.stop_timeout or options.timeout_s + GRACE_S
+    _stopping.clear()
+
+
+def fail_if_interrupted(environment: Environment, **_: object) -> None:
+    """Set the exit status if Locust quits during a test that has a `--run-time`, as it does on a signal."""
+    options: Any = environment.parsed_options
+    if options.run_time and not options.worker and not _stopping.is_set():
+        has_failed = environment.stats.total.num_failures > 0
+        environment.process_exit_code = decide_exit_status(has_failed=has_failed, is_interrupted=True)
+
+
 keep_fractions_of_milliseconds()
 events.init_command_line_parser.add_listener(add_client_arguments)
 # Without a default, because the master's default would replace the credentials that a worker was given.
@@ -112,5 +136,10 @@ events.init_command_line_parser.add_listener(
     partial(add_credential_arguments, default=SUPPRESS, include_in_web_ui=False)
 )
 events.init.add_listener(check_arguments)
+# gevent's timers count from its last iteration, so the time of the imports would shorten `--run-time`.
+events.init.add_listener(lambda **_: gevent.get_hub().loop.update_now())
 events.test_start.add_listener(assign_weights)
+events.test_start.add_listener(await_pending_pulls)
+events.test_stopping.add_listener(lambda **_: _stopping.set())
+events.quitting.add_listener(fail_if_interrupted)
 events.test_start.add_listener(lambda **_: _shared_context.cache_clear())  # the web form may change options
