@@ -32,7 +32,7 @@ def trusted_uids(path: Path) -> set[int]:
     """
     trusted = {0, os.geteuid()}
     here = Path("/")
-    remaining = [*reversed((Path.cwd() / path).parts[1:])]
+    remaining = [*reversed(path.absolute().parts[1:])]
     links = 0
     is_world_writable = False
     while remaining and links <= _LINKS_MAX:

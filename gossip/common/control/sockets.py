@@ -228,7 +228,7 @@ def connect(path: Path) -> socket.socket:
 def claim_reserved_slot(sock: socket.socket) -> None:
     """Mark a new connection as the operator's, which a node serves even if programs occupy all its slots.
 
-    Nodes of every version ignore the empty line. A broken connection is reported by the next read.
+    The node ignores the empty line. A broken connection is reported by the next read.
     """
     with suppress(OSError):
         sock.sendall(b"\n")
@@ -262,7 +262,7 @@ def _connect_with_retry(sock: socket.socket, path: str, deadline: float) -> None
 def connect_to_node(target: str | None, option_name: str = "--socket") -> socket.socket:
     """Connect to the node that `target` names: a socket path, an address, a node name or a port.
 
-    If `target` is None, use this user's only running node or, if there is none, the system service. Raise
+    If `target` is None, use the only running node: one of this user's, or the system service. Raise
     SocketError if no node is found, or AmbiguousNodeError, which mentions `option_name`, if several are.
     """
     return locate_node(target, option_name)[0]
@@ -276,30 +276,34 @@ def locate_node(target: str | None, option_name: str = "--socket") -> tuple[sock
     if target is not None:
         path = resolve_target(target, option_name)
         return connect(path), target if ":" in target else str(path)  # the node may be renamed
+    # Neither the service nor a user's node may win by default. A forgotten trial node would get the `drain`
+    # before a reboot, or the service would get the `stop` that ends a trial.
     live = {}
-    failures = []
-    for path in list_sockets():
+    failures = {}
+    for path in _list_candidates():
         try:
             live[path] = connect(path)
         except SocketError as error:
-            is_stale = isinstance(error.__cause__, ConnectionRefusedError)
-            failures.append(f"{path} is left over from a node that was killed" if is_stale else str(error))
+            failures[path] = error
     if len(live) == 1:
-        return live.popitem()[1], None
+        path, sock = live.popitem()
+        return sock, str(path) if path == SERVICE_SOCKET else None
     for sock in live.values():
         sock.close()
     if live:
-        service = [str(SERVICE_SOCKET)] if may_use_service() and _read_hello(SERVICE_SOCKET) else []
-        choices = ", ".join([*_target_names(live), *service])
+        choices = ", ".join(_target_names(live))
         raise AmbiguousNodeError(f"several nodes are running; choose one with {option_name}: {choices}")
-    if may_use_service():
-        return connect(SERVICE_SOCKET), str(SERVICE_SOCKET)
+    if SERVICE_SOCKET in failures:
+        raise failures[SERVICE_SOCKET]
     not_private = [
         directory
         for directory in _socket_directories()
         if os.path.exists(directory) and not _is_private(directory)
     ]
-    reasons = [*(f"{directory}: {_EXPECTED_PRIVATE}" for directory in not_private), *failures[:1]]
+    reasons = [f"{directory}: {_EXPECTED_PRIVATE}" for directory in not_private]
+    for path, failure in islice(failures.items(), 1):
+        is_stale = isinstance(failure.__cause__, ConnectionRefusedError)
+        reasons.append(f"{path} is left over from a node that was killed" if is_stale else str(failure))
     why = "".join(f"; {reason}" for reason in reasons)
     raise SocketError(
         f"found no running node of yours in {' or '.join(map(str, _socket_directories()))}{why}"
@@ -327,6 +331,8 @@ def resolve_target(target: str, option_name: str = "--socket") -> Path:
             for path in list_sockets()
             if ":" not in target and _read_hello(path).get("name") == normalize_text(target)
         ]
+    if may_use_service() and _is_service(target):  # a trial node may well have the service's name or port
+        matches.append(SERVICE_SOCKET)
     if len(matches) > 1:
         choices = ", ".join(map(_address_or_path, matches))
         match = "have port" if target.isdigit() else "are named"
@@ -335,12 +341,11 @@ def resolve_target(target: str, option_name: str = "--socket") -> Path:
         )
     if matches:
         return matches[0]
-    if may_use_service() and _is_service(target):
-        return SERVICE_SOCKET
     if path != Path(target).expanduser() or path.suffix == ".sock":  # an address or a path
         return path
     unidentified = "".join(map(_describe_unidentified, list_sockets()))
-    running = ", ".join(_target_names(path for path in list_sockets() if _read_hello(path, _HELLO_TIMEOUT_S)))
+    responding = [path for path in _list_candidates() if _read_hello(path, _HELLO_TIMEOUT_S)]
+    running = ", ".join(_target_names(responding))
     others = f"; running: {running}" if running else ""
     match = "has port" if target.isdigit() else "is named"
     raise SocketError(f"no running node of yours {match} {printable(target)}{others}{unidentified}")
@@ -394,6 +399,8 @@ def _socket_path(target: str) -> Path:
 
 def _address_or_path(path: Path) -> str:
     """Return the address that resolves to this socket or, if it resolves to another, the socket's path."""
+    if path == SERVICE_SOCKET:
+        return str(path)
     address = str(Address.from_file_name(path.stem))
     return address if _socket_path(address) == path else str(path)
 
@@ -404,15 +411,24 @@ def list_sockets() -> list[Path]:
     return sorted(path for directory in private for path in directory.glob("*.sock"))[:_SOCKETS_MAX]
 
 
+def _list_candidates() -> list[Path]:
+    """Return the sockets among which a command without a target chooses."""
+    service = [SERVICE_SOCKET] if may_use_service() else []
+    return [*list_sockets(), *service]
+
+
 def _target_names(paths: Iterable[Path]) -> list[str]:
-    """Return what a user can type to select each socket: its node's name if unambiguous, else its address."""
+    """Return what a user can type to select each socket: its node's name if unambiguous, else its address.
+
+    The service is given by its path, which shows that it is the service.
+    """
     names = {
         path: normalize_text(str(_read_hello(path, _HELLO_TIMEOUT_S).get("name") or "")) for path in paths
     }
     ambiguous = {name for name, times in Counter(names.values()).items() if times > 1 or name.isdigit()}
     return [
         _address_or_path(path)
-        if name in ("", *ambiguous) or ":" in name or "/" in name
+        if path == SERVICE_SOCKET or name in ("", *ambiguous) or ":" in name or "/" in name
         else quote(printable(name))
         for path, name in names.items()
     ]

@@ -263,3 +263,13 @@ def test_the_error_says_why_no_node_was_found(tmp_path, monkeypatch):
         }.items():
             with pytest.raises(SocketError, match=reason):
                 connect_to_node(target)
+
+
+def test_a_node_is_found_from_a_deleted_directory(runtime: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (runtime / "release").mkdir()
+    monkeypatch.chdir(runtime / "release")
+    (runtime / "release").rmdir()
+    with closing(_listen("127.0.0.1:5001")) as listener:
+        for target in (None, "127.0.0.1:5001", "5001"):
+            with closing(connect_to_node(target)) as sock:
+                assert sock.getpeername() == listener.getsockname()
