@@ -9,11 +9,10 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import socket
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from itertools import count
 from typing import Any
@@ -27,7 +26,6 @@ _SEND_AGAIN_S = 0.005
 _CHUNK_BYTES = 65_536
 _MESSAGE_MAX_BYTES = 64 * 1024 * 1024  # enough for over 100,000 members
 ControlMessage = dict[str, Any]
-_PLAIN_WORD = re.compile(r"[\w.:/+,=@%-]+", re.ASCII)  # a word that needs no quoting
 _FINAL_RESPONSES = ("outcome", "offers", "files", "picture", "problem")  # message types that end a request
 LIVE_STATUSES = ("ok", "suspect")  # values of a row's `status` that mean a current member
 
@@ -60,14 +58,6 @@ def require_subscription(outcome: ControlMessage) -> None:
     if not outcome["ok"]:
         reason = printable("; ".join(outcome["lines"]), 200)
         raise ClientRefusedError(f"the node refused the subscription: {reason}")
-
-
-def join_if_plain(words: Sequence[str]) -> str | Sequence[str]:
-    """Join a command's words into one line if none needs quoting; otherwise return them unchanged.
-
-    Nodes of every version accept a line, but older ones do not accept a list of words.
-    """
-    return " ".join(words) if all(map(_PLAIN_WORD.fullmatch, words)) else words
 
 
 class PendingRequest:

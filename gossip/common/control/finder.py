@@ -111,7 +111,7 @@ def _is_same_node(before: ControlMessage, now: ControlMessage) -> bool:
     """Return whether two greetings come from the same node, which may have restarted at another address."""
     if _describe_cluster_difference(before, now):
         return False
-    is_unnamed = not before.get("name") and not now.get("name")
+    is_unnamed = not before["name"] and not now["name"]
     return (
         _agree_on("launch", before, now)
         or _agree_on("name", before, now)
@@ -121,23 +121,23 @@ def _is_same_node(before: ControlMessage, now: ControlMessage) -> bool:
 
 def _describe_change(before: ControlMessage, now: ControlMessage) -> str:
     """Return a warning unless two greetings come from the same node, with the same name and address."""
-    if before.get("name", "") != now.get("name", ""):
+    if before["name"] != now["name"]:
         return f"the node is now {_describe_node(now)}; it was {_describe_node(before)}"
     if before["node"] != now["node"]:
         return printable(f"the node has moved from {before['node']} to {now['node']}", 200)
     if difference := _describe_cluster_difference(before, now):
         return f"{_describe_node(now)} is now in another cluster: {difference}"
-    if "launch" in before and not _is_same_node(before, now):
+    if not _is_same_node(before, now):
         return f"{_describe_node(now)} was started by another command, and may be a different node"
     return ""
 
 
 def _describe_cluster_difference(before: ControlMessage, now: ControlMessage) -> str:
-    """Return what shows that two greetings come from different clusters, or "". Old nodes reveal nothing."""
-    if "cluster" in before and "cluster" in now and before["cluster"] != now["cluster"]:
+    """Return what shows that two greetings come from different clusters, or ""."""
+    if before["cluster"] != now["cluster"]:
         return printable(f'node.cluster is "{now["cluster"]}", and was "{before["cluster"]}"')
-    old_secrets = set(before.get("secrets", ()))
-    new_secrets = set(now.get("secrets", ()))
+    old_secrets = set(before["secrets"])
+    new_secrets = set(now["secrets"])
     may_have_rotated = _is_same_installation(before, now)
     if old_secrets and new_secrets and old_secrets.isdisjoint(new_secrets) and not may_have_rotated:
         return "it has another secret"
@@ -151,9 +151,9 @@ def _is_same_installation(before: ControlMessage, now: ControlMessage) -> bool:
 
 def _agree_on(field: str, before: ControlMessage, now: ControlMessage) -> bool:
     """Return whether both greetings have the same value in a field, and that value is not empty."""
-    return bool(before.get(field)) and before[field] == now.get(field)
+    return bool(before[field]) and before[field] == now[field]
 
 
 def _describe_node(hello: ControlMessage) -> str:
     """Return a node's name, if it has one, and its address."""
-    return printable(f"{hello['name']} ({hello['node']})" if hello.get("name") else hello["node"], 200)
+    return printable(f"{hello['name']} ({hello['node']})" if hello["name"] else hello["node"], 200)

@@ -68,7 +68,7 @@ class RemoteShell:
     def _use_connection(self, client: ControlClient) -> None:
         """Make this the current connection and start reading from it."""
         self._client = client
-        self._name = escape_text(client.hello.get("name", ""))
+        self._name = escape_text(client.hello["name"])
         self._reader = gevent.spawn(self._read_messages, client)
 
     def follow(self, notify: NoticeCallback) -> None:
@@ -180,7 +180,7 @@ class RemoteShell:
             overview = msgspec.convert(request.wait(_OVERVIEW_TIMEOUT_S)["picture"], NodeOverview)
         except TimeoutError:
             return None
-        except (SocketError, msgspec.ValidationError):  # a much older node uses another format
+        except (SocketError, msgspec.ValidationError):  # a newer node may have values that are unknown here
             pass
         self._overview_request = None
         return overview
@@ -252,11 +252,9 @@ class RemoteShell:
         while True:
             self._status_requested_at = time.time()
             with suppress(TimeoutError, SocketError):
-                for line in ("status --brief", "status"):  # version 0.2.0 lacks --brief
-                    outcome = self._client.start_request(do="run", line=line).wait(_TOOLBAR_WAIT_S)
-                    if outcome["ok"]:
-                        self._toolbar = printable(outcome["lines"][0], 200)
-                        break
+                outcome = self._client.start_request(do="run", line="status --brief").wait(_TOOLBAR_WAIT_S)
+                if outcome["ok"]:
+                    self._toolbar = printable(outcome["lines"][0], 200)
             self._status_requested_at = None
             gevent.sleep(_TOOLBAR_EVERY_S)
 

@@ -2,8 +2,7 @@
 
 `control.max_clients` is the number of ordinary slots. A few reserved slots beyond that serve the operator's
 commands, which identify themselves by sending data, usually an empty line, without waiting for the greeting.
-The library waits for the greeting, as all its releases do, and so it receives the refusal in place of the
-greeting. That matters, because released libraries ignore a refusal at any later point.
+The library waits for the greeting, and so it receives the refusal in place of the greeting.
 
 Read-only clients have slots of their own, so that they cannot lock the node's user out.
 """

@@ -122,7 +122,7 @@ class Hello(_ServerMessage, frozen=True, tag="hello"):
     secrets: tuple[str, ...] = ()  # their names, which are public
     data_dir: str = ""
     launch: str = ""  # a digest of the command line, the working directory and the gossip port
-    takes_reports: bool = True  # older nodes lack this, and refuse a `FollowReport`
+    takes_reports: bool = True  # without it, a `follow` of 0.16.0 sends no `FollowReport`
 
 
 class ResultMessage(_ServerMessage, frozen=True, tag="outcome"):

@@ -24,7 +24,14 @@ class Host:
         self.connections = 0
 
     def start(self, address, path=None, **hello):
-        defaults = {"node": address, "name": "", "cluster": "", "launch": object()}
+        defaults = {
+            "node": address,
+            "name": "",
+            "cluster": "",
+            "secrets": [],
+            "data_dir": "",
+            "launch": object(),
+        }
         self.nodes[path or self.path_of(address)] = defaults | hello
 
     def path_of(self, address):

@@ -13,7 +13,6 @@ import msgspec
 import pytest
 from gevent import Timeout, socket
 
-from gossip.common.control.client import join_if_plain
 from gossip.common.control.sockets import SocketError, connect
 from gossip.core.events import (
     MemberForgotten,
@@ -77,12 +76,6 @@ def test_a_very_long_line_arrives_whole(serve: ControlFactory) -> None:
     fake_node.others *= 1000
     (line,) = serve(fake_node).connect_raw().run("members --json")["lines"]
     assert len(line) > 100_000 and line == as_json.encode_members(fake_node.members())
-
-
-def test_a_plain_command_is_a_line_that_older_nodes_read() -> None:
-    assert join_if_plain(["tags", "role=db", "--json"]) == "tags role=db --json"
-    for words in (["tags", "rack=a b"], ["event", "deploy", ""], ["event", "deploy", 'say "yes"']):
-        assert join_if_plain(words) == words
 
 
 def test_word_list_may_contain_spaces_and_option_like_words(serve: ControlFactory) -> None:
