@@ -12,8 +12,9 @@ from __future__ import annotations
 import os
 import re
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
+from itertools import islice
 from queue import Full, Queue
 from select import select
 from threading import Thread
@@ -23,7 +24,6 @@ from typing import Any
 from gossip.common.control.client import (
     ControlClient,
     InvalidRequestError,
-    join_if_plain,
     require_subscription,
 )
 from gossip.common.control.progress import progress_note
@@ -40,11 +40,13 @@ EXIT_USAGE = 2
 EXIT_NO_NODE = 3
 _STOP_S = 90.0  # longer than the maximum of node.shutdown_s
 _TRACE_QUEUE_MAX = 500  # trace lines buffered while standard output is blocked
+_SKIPPED_LISTED_MAX = 10
 _CALL_USAGE = "gossipd.py call [NODE] COMMAND [ARGUMENT | OPTION]... [--json] [--socket NODE]"
 _CALL_EPILOG = """\
 NODE is a node's name, port, ip:port or control socket.
 `call help` lists the commands, `call help COMMAND` explains one.
-Without a command, commands are read from standard input; # starts a comment.
+Without a command, the lines of standard input run until one fails.
+# starts a comment.
 Exit status: 0 success, 1 refused, 2 usage error, 3 no node found."""
 _NODE_LOCATION = re.compile(r"\S*[:/]\S+|\d{4,5}")  # an address, a path or a port, but never a command
 _HELP = {"-h": "\0-h", "--help": "\0--help"}  # hidden from argparse
@@ -57,7 +59,7 @@ or control socket. It is optional if only one node is running."""
 def run_call(argv: Sequence[str]) -> int:
     """Run the command in `argv` on a running node, print its output, and return the exit status.
 
-    Without a command, run each line of standard input and return the status of the first one that failed.
+    Without a command, run the lines of standard input until one fails.
     """
     parser = CommandLineParser(
         prog="gossipd.py call",
@@ -77,11 +79,11 @@ def run_call(argv: Sequence[str]) -> int:
         words = [*words[1:], "--json"]
     if args.socket is None and words and _begins_with_node(words):
         args.socket, *words = words
-    if not words and (statuses := [_run_script_line(*each, args.socket) for each in _read_stdin_commands()]):
-        return next(filter(None, statuses), EXIT_OK)
+    if not words and (status := _run_script(args.socket)) is not None:
+        return status
     if not any(words) or not words[0].strip() or words[0].startswith("--"):
         parser.error(f"expected a command, such as members; got {' '.join(words) or 'nothing'}")
-    return _run_remote_command(join_if_plain(words) if len(words) > 1 else words[0], args.socket)
+    return _run_remote_command(words if len(words) > 1 else words[0], args.socket)
 
 
 def _begins_with_node(words: Sequence[str]) -> bool:
@@ -102,34 +104,50 @@ def _begins_with_node(words: Sequence[str]) -> bool:
     return False
 
 
-def _read_stdin_commands() -> Iterator[tuple[int, str, str]]:
-    """Yield the line number, text and fault of each command on standard input, unless that is a terminal.
+def _run_script(target: str | None) -> int | None:
+    """Run the commands on standard input until one fails, and return the exit status.
 
-    Blank lines and comments are skipped. The fault says why the command must not run, or is "".
+    Return None if there is no command, or standard input is a terminal.
     """
     from gossip.common.util.text_file import UnreadableError
     from gossip.server.commands.registry import LINE_MAX, strip_comment
     from gossip.server.commands.script import FAULT_REASONS, ScriptFault, read_script
 
     if sys.stdin is None or sys.stdin.isatty():
-        return
+        return None
+    status = None
+
+    def read_chunk() -> bytes:
+        # After a failure, take only what has arrived: the writer may be waiting for this process to end.
+        if status and not select([sys.stdin], [], [], 0)[0]:
+            return b""
+        return os.read(sys.stdin.fileno(), LINE_MAX)
+
     try:
-        source = sys.stdin.fileno()
-        for number, line in read_script(iter(lambda: os.read(source, LINE_MAX), b""), source):
+        lines = read_script(iter(read_chunk, b""), sys.stdin.fileno())
+        commands = (each for each in lines if isinstance(each[1], ScriptFault) or strip_comment(each[1]))
+        for number, line in commands:
             if isinstance(line, ScriptFault):
-                yield number, "", FAULT_REASONS.get(line, "it is too long or not valid UTF-8")
-            elif text := strip_comment(line):
-                yield number, text, ""
+                status = EXIT_USAGE
+                fault = FAULT_REASONS.get(line, "it is too long or not valid UTF-8")
+                print_error(f"line {number} failed: {fault}")
+            elif status := _run_remote_command(strip_comment(line), target):
+                print_error(f"line {number} failed")
+            if status:
+                _report_skipped([number for number, _ in islice(commands, _SKIPPED_LISTED_MAX + 1)])
+                break
     except (OSError, UnreadableError) as error:
         print_error(f"standard input: {error}")
-
-
-def _run_script_line(number: int, line: str, fault: str, target: str | None) -> int:
-    """Run one line from standard input and return its exit status. Print its number if it fails."""
-    status = EXIT_USAGE if fault else _run_remote_command(line, target)
-    if status != EXIT_OK:
-        print_error(f"line {number} failed" + (f": {fault}" if fault else ""))
+        return status or EXIT_USAGE
     return status
+
+
+def _report_skipped(numbers: Sequence[int]) -> None:
+    """Print the line numbers of the commands that follow a failed one. Their text may hold a password."""
+    if numbers:
+        listed = ", ".join(f"line {number}" for number in numbers[:_SKIPPED_LISTED_MAX])
+        rest = " and the rest" if len(numbers) > _SKIPPED_LISTED_MAX else ""
+        print_error(f"not run: {listed}{rest}")
 
 
 def _run_remote_command(line: str | Sequence[str], target: str | None) -> int:

@@ -39,6 +39,7 @@ from tests.support.processes import (
     HeadlessNode,
     Node,
     Peer,
+    Process,
     Spawn,
     environment,
     free_ports,
@@ -393,16 +394,19 @@ def test_unusable_default_socket_directory_is_only_a_warning(spawn: Spawn, tmp_p
     (event,) = node.wait_event("control_unavailable")
     assert event["level"] == "warning"
     assert node.stop() == 0
+    assert "warning: This node has no control socket" in node.stderr
 
 
-def test_script_allows_comments_and_reports_the_failed_line(spawn: Spawn, tmp_path: Path) -> None:
+def test_script_allows_comments_and_stops_at_the_failed_line(spawn: Spawn, tmp_path: Path) -> None:
     node = _ready(spawn(HeadlessNode, free_ports(1)[0], "--name", "web 7"))
     lines = "# for the night\nstate 4  # digits\n\nnonsense\r\ntags note='a # b'\n"
     for where in (node.address, "web 7", str(node.port)):
         ended = launch.run([*GOSSIPD, "call", "--socket", where], lines, env=environment(tmp_path))
         assert ended.returncode == 2
-        assert ended.stdout == f"{node.address} --> 4\nnote='a # b'\n"
-        assert ended.stderr.endswith("; help lists all commands\ngossipd: line 4 failed\n")
+        assert ended.stdout == f"{node.address} --> 4\n"
+        assert ended.stderr.endswith(
+            "; help lists all commands\ngossipd: line 4 failed\ngossipd: not run: line 5\n"
+        )
     assert _call(tmp_path, "--socket", node.address)[2].startswith("gossipd: expected a command")
 
 
@@ -414,8 +418,19 @@ def test_script_joins_continued_lines_and_does_not_run_an_unfinished_one(spawn, 
     assert "line 3 failed: the command ends with a backslash" in ended.stderr
     lines = "state 5 # note \\\n  --json\nstate\n"
     ended = launch.run([*GOSSIPD, "call", "--socket", node.address], lines, env=environment(tmp_path))
-    assert (ended.returncode, ended.stdout) == (2, f"{node.address} --> 4\n")
+    assert (ended.returncode, ended.stdout) == (2, "")
     assert "line 1 failed: the command seems to go on" in ended.stderr
+
+
+def test_a_failed_script_does_not_wait_for_the_rest_of_its_input(spawn: Spawn) -> None:
+    node = _ready(spawn(HeadlessNode, free_ports(1)[0]))
+    call = spawn(Process, "call", "--socket", node.address)
+    call.type(b"unblock 10.9.9.9:1\n" + b"leave\n" * 20)
+    assert call.wait_exit() == 1
+    assert call.stderr.endswith("line 10, line 11 and the rest\n")
+    call = spawn(Process, "call", "--socket", node.address)
+    call.type(b"state\ndrian\n")
+    assert (call.wait_exit(), call.stdout) == (2, f"{node.address} --> 0\n")
 
 
 # `attach`.
