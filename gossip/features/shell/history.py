@@ -1,9 +1,9 @@
 """The prompt's command history: its persistence, and the fuzzy search behind Ctrl-R.
 
 The shells of all nodes share one file of limited size. The format is prompt_toolkit's: a `# TIME` line, then
-each line of the command after a `+`. A later `# refused CHECKSUM` line, which older releases skip, marks a
-command that must not be suggested. Shells lock the file while they change it. All file access blocks, so it
-belongs in a native thread.
+each line of the command after a `+`. A later `# refused CHECKSUM` line marks a command that must not be
+suggested. Shells lock the file while they change it. All file access blocks, so it belongs in a native
+thread.
 """
 
 from __future__ import annotations
@@ -44,11 +44,13 @@ _MATCHES_MAX = 40
 FILE_MAX_BYTES = 128 * 1024
 _TRIMMED_BYTES = FILE_MAX_BYTES * 3 // 4  # leaves room, so that few commands cause a rewrite
 _ENTRY_MAX_BYTES = FILE_MAX_BYTES // 8  # one pasted line must not displace the whole history
+_READ_MAX_BYTES = FILE_MAX_BYTES + _UNSAVED_MAX * _ENTRY_MAX_BYTES  # a full file, and a full queue
 _ENTRY_START = re.compile(rb"(?=\n# )")
 _REFUSAL = b"\n# refused "
 _FOREIGN_LINE = re.compile(rb"\n[^#+\r\n\0]")  # a crash can leave zeros in our own file
 _SAMPLE_LINES_MIN = 20  # fewer may all be typos
-_RECEIVER_ASSIGNMENT = re.compile(r"""(?i)notify\.urls?["']?[\s=]+[^\s=|>#-]""")
+# A receiver, a hook, or a program with arguments. A password there need not look like one.
+_PRIVATE_VALUE = re.compile(r"""(?i)(?:notify\.urls?|hooks\.run)["']?[\s=]+[^\s=|>#-]|exec:\s*\S+\s+\S""")
 # A webhook, or a place where one is likely: a pipeline, a program's arguments, or an alert setting.
 _WEBHOOK_CONTEXT = re.compile(r"(?i)hook|ntfy|notify|exec:|\|")
 _WINDOW_CHARS = 1000  # as much as `redact_passwords` reads
@@ -74,7 +76,8 @@ class ShellHistory(History):
     """The `loaded` commands, oldest first, and those typed since. Adding a command never waits for `file`.
 
     Dangerous commands are remembered only until this shell ends, so that Up and Enter cannot stop another
-    node. So are commands with credentials. The first failure to save is passed to `warn`.
+    node. So are commands with credentials, and lines that are no command, such as those of a pasted log. The
+    first failure to save is passed to `warn`.
     """
 
     def __init__(self, file: HistoryFile | None, loaded: Sequence[str], warn: Callable[[str], None]) -> None:
@@ -101,8 +104,12 @@ class ShellHistory(History):
         return reversed(self._saved_commands)
 
     def store_string(self, string: str) -> None:
-        if self._writer is not None and is_safe_to_persist(string):
-            self._writer.write(encode_entry(string))
+        self._save(string, encode_entry(string))
+
+    def _save(self, command: str, entry: bytes) -> None:
+        is_command = bool(command_in_line(strip_program(command)).name)
+        if self._writer is not None and is_command and is_safe_to_persist(command):
+            self._writer.write(entry)
             if self._writer.dropped:
                 self._report_failure(TimeoutError("the file system does not respond"))
 
@@ -115,8 +122,7 @@ class ShellHistory(History):
                 self.store_string(command)  # clears the file's mark; Up and Enter saves no entry by itself
             return
         self._refusals.add(refusal)
-        if self._writer is not None and is_safe_to_persist(command):
-            self._writer.write(refusal)
+        self._save(command, refusal)
 
     def was_refused(self, command: str) -> bool:
         return _encode_refusal(command) in self._refusals
@@ -246,13 +252,13 @@ class HistorySearch:
 
 
 def has_credentials(line: str) -> bool:
-    """Return whether a command sets alert receivers, or contains what looks like a key or a password.
+    """Return whether a command sets receivers or a program's arguments, or has what looks like a password.
 
     A webhook's key need not look like one. So every URL with a path counts where a webhook is likely, and in
     a mistyped command or setting.
     """
     windows = (line[at : at + _WINDOW_CHARS] for at in range(0, len(line), _WINDOW_CHARS // 2))
-    if _RECEIVER_ASSIGNMENT.search(line) or any(redact_passwords(text, ()) != text for text in windows):
+    if _PRIVATE_VALUE.search(line) or any(redact_passwords(text, ()) != text for text in windows):
         return True
     name = command_in_line(line).name
     key = "".join(split_words(line)[1:2]).partition("=")[0]
@@ -369,13 +375,21 @@ def _is_foreign(file: BinaryIO) -> bool:
 
 
 def _clean(file: BinaryIO) -> list[bytes]:
-    """Remove unsafe entries and, from a file that is too large, the oldest. Return the remaining entries.
+    """Remove unsafe entries, and trim a file that is too large. Return the remaining entries.
+
+    Refused commands go first, and then the oldest. The lines of a pasted diff or shell trace begin with `+`,
+    which is a command, and would otherwise displace all that the user has typed.
 
     The file is rewritten in place, which preserves its lock, its owner and any links to it.
     """
     size = file.seek(0, os.SEEK_END)
-    start = file.seek(size - _TRIMMED_BYTES if size > FILE_MAX_BYTES else 0)
-    entries = _ENTRY_START.split(file.read(FILE_MAX_BYTES))[1 if start else 0 :]  # the first may be cut
+    start = file.seek(max(0, size - _READ_MAX_BYTES))
+    entries = _ENTRY_START.split(file.read(_READ_MAX_BYTES))[1 if start else 0 :]  # the first may be cut
+    if size > FILE_MAX_BYTES:
+        refusals = _find_refusals(entries)
+        commands = (entry for entry in entries if not entry.startswith(_REFUSAL))
+        accepted = b"".join(each for each in commands if _encode_refusal(_decode_entry(each)) not in refusals)
+        entries = _ENTRY_START.split(accepted[-_TRIMMED_BYTES:])[1:]  # the first is empty or cut
     safe = set(filter(is_safe_to_persist, set(map(_decode_entry, entries))))
     retained = [entry for entry in entries if _decode_entry(entry) in safe]
     if sum(map(len, retained)) != size:

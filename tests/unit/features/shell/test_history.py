@@ -27,6 +27,8 @@ SECRET_LINES = [
     "set log.sinks loki+https://user:hunter@logs.example.org",
     "set log.sinks https://logs.example.org/in#header=X-Scope:hunter",
     "set checks.db exec:mysqladmin ping -phunter",
+    "set checks.db exec:/opt/probe -x hunter",
+    "set hooks.run user:deploy=/opt/deploy hunter",
     "members --json | curl -H 'Authorization: Bearer hunter' example.org",
     "members | curl -d @- https://hooks.slack.com/services/T0/B0/hunter2hunter2hunter2",
     "members | curl -d @- https://push.example.org/hunter",
@@ -137,3 +139,27 @@ def test_a_refusal_lasts_until_the_command_is_accepted(tmp_path):
         assert history.was_refused("explain web-9") is is_refused
         assert open_history(path, pytest.fail)[0].was_refused("explain web-9") is is_refused
     assert list(FileHistory(path).load_history_strings()) == ["explain web-9"] * 2
+
+
+def test_a_pasted_log_can_be_recalled_but_is_not_saved(tmp_path):
+    path = str(tmp_path / "history")
+    history, _ = open_history(path, pytest.fail)
+    with history.saving():
+        for line in ["gossipd status", *(f"Jan 5 web-1 app: request {number}" for number in range(40))]:
+            history.append_string(line)
+            history.record_outcome(line, is_refused=line.startswith("Jan"))
+    assert len(history.get_strings()) == 41
+    assert HistoryFile(path).load() == ["gossipd status"]
+
+
+def test_refused_lines_do_not_displace_accepted_commands(tmp_path):
+    path = str(tmp_path / "history")
+    history, _ = open_history(path, pytest.fail)
+    with history.saving():
+        history.append_string("members role=web")
+        for number in range(40):
+            line = f"+ echo {number} {'word ' * 800}"
+            history.append_string(line)
+            history.record_outcome(line, is_refused=True)
+    assert HistoryFile(path).load()[0] == "members role=web"
+    assert Path(path).stat().st_size <= FILE_MAX_BYTES
