@@ -20,7 +20,13 @@ from typing import TYPE_CHECKING
 import gevent
 
 from gossip.common.config.files import ConfigPaths
-from gossip.common.config.loader import ConfigError, ConfigSource, advertised_address, with_values
+from gossip.common.config.loader import (
+    ConfigError,
+    ConfigSource,
+    advertised_address,
+    get_setting_value,
+    with_values,
+)
 from gossip.common.config.sinks import needs_spool
 from gossip.common.util.disk import limit_disk_waits
 from gossip.common.util.program import program_command
@@ -28,6 +34,7 @@ from gossip.common.util.system import raise_open_files_limit
 from gossip.common.util.terminal import print_error, print_lines_to
 from gossip.common.util.termination import limit_grace_periods
 from gossip.core.events import Event
+from gossip.core.redaction import format_setting
 from gossip.core.settings import Settings, parse_log_levels
 from gossip.core.text import printable
 from gossip.features.shell.local import LocalShell, PromptLogSink
@@ -189,6 +196,7 @@ def run_daemons(
         # The nodes shut down first, so that the servers can answer "it is stopping" until the end.
         opened.callback(_shut_down, started)
         gc.freeze()  # later collections skip the objects created at start-up
+        _warn_about_overrides(first, log)
         _warn_about_security(first, settings, log, file)
         sink_status = _start_log_shipping(first, log, router)
         until_exit.enter_context(limit_disk_waits())
@@ -337,6 +345,21 @@ def _start_log_shipping(first: Daemon, log: EventLog, router: LogRouter) -> Sink
     follow_settings(first.config, log, router, sink_status.forget)
     router.start_shipping(sink_status.emit, find_loss_record(first.config.current))
     return sink_status
+
+
+def _warn_about_overrides(first: Daemon, log: EventLog) -> None:
+    """Warn about each given value that the node ignores, because its snapshot has one from the shell."""
+    settings = first.config.current
+    for key, override in first.config.list_overrides().items():
+        is_saved = key == "node.state" or key.startswith("tags.")
+        if is_saved and (source := first.config.describe_source(key)):
+            given = get_setting_value(settings, key)
+            undo = f"state {given}" if key == "node.state" else f"tags {key.removeprefix('tags.')}={given}"
+            text = printable(
+                f"{key} is {format_setting(override.value)}, saved by {override.source}, which overrules "
+                f"{format_setting(given)} from {source}; `{undo}` restores that value"
+            )
+            _warn(log, settings, {text: ConfigWarning(text)})
 
 
 def _warn_about_security(first: Daemon, settings: Settings, log: EventLog, file: ConfigPaths) -> None:

@@ -7,7 +7,7 @@ a restart keep their values and are reported as pending.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from gevent.lock import BoundedSemaphore
 from msgspec.structs import replace
@@ -29,7 +29,7 @@ from gossip.core.redaction import format_setting
 from gossip.core.settings import LiveSettings, SettingDifference, Settings, diff_settings
 from gossip.core.text import printable
 from gossip.core.views.models import NodeStatus
-from gossip.server.api import ConfigChange, FilesVerdict
+from gossip.server.api import ConfigChange, FilesVerdict, Override
 from gossip.server.check_config import list_restart_faults
 from gossip.server.log.catalogue import check_event_names, find_shadowed_fields
 from gossip.server.log.daemon_events import ConfigWarning, ReloadRefused, SettingsReloaded
@@ -54,7 +54,9 @@ class ConfigReloader:
         reread: SettingsLoader | None,
         status: Callable[[], NodeStatus],
         log: NodeLog,
+        list_overrides: Callable[[], Mapping[str, Override]] = dict,
     ) -> None:
+        self.list_overrides = list_overrides
         self.live = LiveSettings(settings)  # shared with components that only read the settings
         self.reload_error = ""
         self._waiting: Sequence[SettingDifference] = ()
@@ -62,6 +64,7 @@ class ConfigReloader:
         self._reread = reread or (lambda: settings)
         self._source = reread if isinstance(reread, ConfigSource) else None
         self.is_typed = self._source is None or self._source.is_typed
+        self._sources = {} if self._source is None else _list_sources(self._source.loaded)
         self._status = status
         self._log = log
         self._lock = BoundedSemaphore()  # a reload can block, so changes could otherwise interleave
@@ -92,6 +95,10 @@ class ConfigReloader:
         """Return the changes of the latest successful reload that still need a restart."""
         self._waiting = [each for each in self._waiting if not is_applied_by_command(each, self._status())]
         return self._waiting
+
+    def describe_source(self, key: str) -> str:
+        """Return where a setting's value in `current` came from, or "" if nothing gave it."""
+        return self._sources.get(key, "")
 
     def join_reload(self, participant: Participant) -> None:
         """Let `participant` take part in each `reload`, after those that have joined before."""
@@ -131,6 +138,8 @@ class ConfigReloader:
                 return ConfigChange(problem=str(error))
             known = {*_list_warnings(self.current)}
             result = _apply(self._set_participants, lambda: self._plan(wanted))
+        if result.changed:
+            self._sources[key] = "`set`"
         return self._warn(result, [each for each in _list_warnings(wanted) if each not in known])
 
     def _explain_refusal(self, key: str) -> str:
@@ -167,6 +176,8 @@ class ConfigReloader:
         self._waiting = result.needs_restart
         changed = tuple(each.setting for each in result.changed)
         needs_restart = tuple(each.setting for each in result.needs_restart)
+        kept = {key: self.describe_source(key) for key in needs_restart}
+        self._sources = {} if loaded is None else _list_sources(loaded) | kept
         self._log.emit(SettingsReloaded(changed, needs_restart))
         return self._warn(result, [*self._source_warnings, *_list_warnings(wanted, is_typed=self.is_typed)])
 
@@ -243,6 +254,14 @@ def _apply(participants: Sequence[Participant], plan: Callable[[], SettingsUpdat
     except ConfigError as error:
         return ConfigChange(problem=str(error))
     return ConfigChange(tuple(update.changes), update.needs_restart, warnings=tuple(update.warnings))
+
+
+def _list_sources(loaded: LoadedConfig) -> dict[str, str]:
+    """Return the source that counts for each given setting. A table, such as `log.fields`, names all."""
+    sources: dict[str, dict[str, None]] = {}
+    for key, origin in loaded.origins.items():
+        sources.setdefault(loader.find_owning_key(key), {})[origin.sources[-1]] = None
+    return {key: " and ".join(names) for key, names in sources.items()}
 
 
 def _list_warnings(settings: Settings, *, is_typed: bool = True) -> list[str]:

@@ -2,14 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from gossip.common.config.loader import find_owning_key, find_setting_type, list_settings
+from gossip.common.config.loader import (
+    SettingRow,
+    find_owning_key,
+    find_setting_type,
+    get_setting_value,
+    list_settings,
+    with_values,
+)
 from gossip.common.presentation.phrases import escape_text
 from gossip.common.util.typos import did_you_mean, find_similar
 from gossip.core.redaction import format_setting, redact_setting
+from gossip.core.settings import SettingDifference
+from gossip.core.text import printable
 from gossip.server.api import ConfigChange, NodeApi
 from gossip.server.commands import as_json, as_text, completion
 from gossip.server.commands.as_text import escape_input
@@ -52,11 +61,29 @@ def _set(node: NodeApi, args: list[str], *, changed: bool = False, json: bool = 
         raise UsageError("--changed only filters the list of settings, so it takes no new value")
     if find_setting_type(find_owning_key(key)) is None:
         raise _unknown_setting_error(node, key)
-    change = node.config.change(text)
+    change = _apply_change(node, key, text)
     result = _settings_change_result(change, json) or CommandResult(
         (f"{escape_text(key)} is already {escape_input(value)}",)
     )
     return result if json else _add_warnings(result, change)
+
+
+def _apply_change(node: NodeApi, key: str, text: str) -> ConfigChange:
+    """Apply the assignment `text` to the setting `key`. It also replaces a value that `tags` has set."""
+    override = node.config.list_overrides().get(key)
+    change = node.config.change(text)
+    if change.problem or override is None or not key.startswith("tags."):
+        return change
+    value = get_setting_value(node.config.current, key)
+    try:
+        node.set_tags({key.removeprefix("tags."): value})
+    except ValueError as error:  # the certificate binds this tag
+        raise CommandError(str(error)) from None
+    warnings = change.warnings
+    if error_text := node.save():
+        warnings += (f"a restart may bring back the former value: {error_text}",)
+    changed = () if value == override.value else (SettingDifference(key, override.value, value),)
+    return replace(change, changed=changed, warnings=warnings)
 
 
 @command("reload", "reload the settings file", group=CHANGE, reports="settings")
@@ -112,17 +139,24 @@ def _parse_assignment(args: Sequence[str]) -> str | None:
 
 
 def _show_settings(node: NodeApi, name: str, changed: bool, json: bool) -> CommandResult:
-    """Show the setting or section called `name`, or all settings if it is empty.
+    """Show the setting or section called `name`, or all settings if it is empty, as they are in effect.
 
     `changed` keeps only those that differ from their defaults. Raise UsageError for an unknown name.
     """
     name = find_owning_key(name)
-    views = list_settings(node.config.current, name)
+    overrides = node.config.list_overrides()
+    in_effect = with_values(node.config.current, [(key, each.value) for key, each in overrides.items()])
+    views = list_settings(in_effect, name)
     how_to_add = _HOW_TO_ADD.get(name.partition(".")[0], "")
     if not views and not how_to_add:
         raise _unknown_setting_error(node, name)
     if changed:
         views = [view for view in views if view.value != view.default]
+    sources = {view.type.key: node.config.describe_source(view.type.key) for view in views}
+    for key in overrides.keys() & sources.keys():
+        given = format_setting(get_setting_value(node.config.current, key))
+        overruled = f", overrules {given} from {sources[key]}" if sources[key] else ""
+        sources[key] = overrides[key].source + overruled
     if json:
         rows = [
             {
@@ -132,16 +166,54 @@ def _show_settings(node: NodeApi, name: str, changed: bool, json: bool) -> Comma
                 "allowed": setting.allowed,
                 "choices": setting.choices or None,
                 "needs_restart": setting.restart is not None,
+                "source": sources[setting.key] or None,
             }
             for setting, value, default in views
         ]
         return CommandResult((as_json.encode_line(rows),))
     if not views:
         return CommandResult((how_to_add or "all settings have their defaults",))
-    is_one = views[0].type.key == name
-    return CommandResult(
-        tuple(as_text.format_setting_details(views[0]) if is_one else as_text.format_settings_table(views))
-    )
+    if views[0].type.key == name:
+        return CommandResult(tuple(_format_details(views[0], sources[name])))
+    return CommandResult(tuple(_format_table(views, sources)))
+
+
+def _format_table(views: Sequence[SettingRow], sources: Mapping[str, str]) -> Sequence[str]:
+    """Format one line per setting, with its default if the value differs.
+
+    Values are cut to 40 characters, and columns that are empty for all settings are omitted.
+    """
+    rows = [
+        (
+            escape_text(setting.key),
+            escape_input(format_setting(value)),
+            escape_input(format_setting(default)) if value != default else "",
+            setting.needs,
+            printable(sources[setting.key]),
+        )
+        for setting, value, default in views
+    ]
+    columns = zip(("setting", "value", "default", "needs", "source"), *rows, strict=True)
+    header, *rows = zip(*(column for column in columns if any(column[1:])), strict=True)
+    return as_text.format_table(header, rows)
+
+
+def _format_details(view: SettingRow, source: str) -> Iterator[str]:
+    """Yield a setting's value, its source if it has one, the allowed values, and what a change needs."""
+    setting, value, default = view
+    as_default = "the default" if value == default else f"by default {format_setting(default)}"
+    yield f"{escape_text(setting.key)} is {format_setting(value)}, {as_default}"
+    if source:
+        yield f"source: {printable(source)}"
+    has_unlisted_choices = setting.choices and setting.choices[0] not in setting.allowed
+    choices = f": {', '.join(setting.choices)}" if has_unlisted_choices else ""
+    yield f"allowed: {setting.allowed}{choices}"
+    if not setting.needs:
+        yield "a change takes effect immediately"
+    elif setting.restart and setting.restart.instead:
+        yield f"a change needs a {setting.needs}; {setting.restart.instead} takes effect immediately"
+    else:
+        yield f"a change needs a {setting.needs}"
 
 
 def _unknown_setting_error(node: NodeApi, name: str) -> UsageError:

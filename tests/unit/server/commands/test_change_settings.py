@@ -44,11 +44,11 @@ def test_set_lists_every_setting_and_marks_what_is_changed_and_what_needs_a_rest
 ) -> None:
     run_command(fake_node, "set gossip.interval_s 1.5")
     header, *rows = run_command(fake_node, "set").lines
-    assert header.split() == ["setting", "value", "default", "needs"]
+    assert header.split() == ["setting", "value", "default", "needs", "source"]
     assert [row.split()[0] for row in rows] == KEYS
     assert max(map(len, rows)) < 80  # a terminal has that many columns, and may leave the last one empty
     by_key = {row.split()[0]: row.split()[1:] for row in rows}
-    assert by_key["gossip.interval_s"] == ["1.5", "3.0"]
+    assert by_key["gossip.interval_s"] == ["1.5", "3.0", "`set`"]
     assert by_key["streams.dialled"] == ["4"]
     assert by_key["node.listen"] == ["127.0.0.1:5001", "restart"]
     assert by_key["node.join"] == ["[]"]
@@ -61,7 +61,7 @@ def test_set_changed_lists_only_non_default_settings(fake_node: FakeNodeApi) -> 
     assert run_command(fake_node, "set --changed").lines == ("all settings have their defaults",)
     run_command(fake_node, "set pull.max_new_lines=99")
     assert [line.split() for line in run_command(fake_node, "set --changed").lines[1:]] == [
-        ["pull.max_new_lines", "99", "256"]
+        ["pull.max_new_lines", "99", "256", "`set`"]
     ]
     assert json.loads(run_command(fake_node, "set --changed --json").lines[0]) == [
         {
@@ -71,6 +71,7 @@ def test_set_changed_lists_only_non_default_settings(fake_node: FakeNodeApi) -> 
             "allowed": "a whole number from 1 to 1000000",
             "choices": None,
             "needs_restart": False,
+            "source": "`set`",
         }
     ]
 
@@ -164,12 +165,19 @@ def test_tags_are_listed_changed_and_removed(fake_node: FakeNodeApi) -> None:
         assert run_command(fake_node, line).ok
     assert fake_node.config.current.tags == {"role": "web", "zone": "eu"}
     assert [line.split() for line in run_command(fake_node, "set tags").lines[1:]] == [
-        ["tags.role", "web", '""'],
-        ["tags.zone", "eu", '""'],
+        ["tags.role", "web", '""', "`set`"],
+        ["tags.zone", "eu", '""', "`set`"],
     ]
     assert run_command(fake_node, "set tags.zone").lines[0] == 'tags.zone is eu, by default ""'
     assert run_command(fake_node, 'set tags.role ""').lines == ('tags.role: web -> ""',)
-    assert run_command(fake_node, "set --changed").lines[1].split() == ["tags.zone", "eu", '""']
+    assert run_command(fake_node, "set --changed").lines[1].split() == [
+        "tags.zone",
+        "eu",
+        '""',
+        "the",
+        "command",
+        "set",
+    ]
     refused = run_command(fake_node, f"set tags.note {'x' * 600}")
     assert not refused.ok and refused.lines[0].endswith("expected at most 512 bytes for all tags, not 613")
     assert run_command(fake_node, "reload").lines == ('tags.zone: eu -> ""',)
