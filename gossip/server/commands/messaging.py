@@ -10,6 +10,7 @@ from gossip.common.usage.selector import Selector, parse_selector
 from gossip.common.util.typos import find_filter_typo
 from gossip.core.text import printable
 from gossip.core.views.models import MemberView, round_seconds
+from gossip.core.wire.address import is_in_networks
 from gossip.core.wire.record import matches_tags
 from gossip.server.api import NodeApi, QueryResponse
 from gossip.server.commands import as_json, completion
@@ -55,14 +56,31 @@ def _event(node: NodeApi, args: list[str], *, tag: Sequence[str] = ()) -> Comman
     name, *words = args
     members = node.members()
     tags = _require_exact_tags(node, members, tag)
-    if not any(matches_tags(view.tags, tags) for view in members):
+    recipients = [view for view in members if matches_tags(view.tags, tags)]
+    if not recipients:
         raise _no_match_error(tag)
     try:
         node.send_event(name, " ".join(filter(None, words)), tags)
     except ValueError as error:
         raise CommandError(str(error)) from None
     to = f"members with {_format_tag_filters(tag)}" if tag else "all members"
-    return CommandResult((f"sent {escape_input(name)} to {to}",))
+    warning = "" if all(view.is_own for view in recipients) else _predict_refusal(node)
+    return CommandResult((f"sent {escape_input(name)} to {to}",), warning=warning)
+
+
+def _predict_refusal(node: NodeApi) -> str:
+    """Return a warning if the other members' hooks will probably refuse this node's events, or else "".
+
+    Members do not announce their `hooks.accept_from`, but the hosts of a cluster usually share it. The event
+    is no failure even so, because programs that use the library receive it from any sender.
+    """
+    own_ip = node.status().own.address.host
+    if is_in_networks(own_ip, node.config.current.hooks.accept_from):
+        return ""
+    return (
+        f"warning: another member runs its hooks only if its hooks.accept_from includes {own_ip}; "
+        "this node's own does not"
+    )
 
 
 @command(
@@ -114,6 +132,7 @@ def _ask(
                 "text": None if response.problem else response.text,
                 "problem": response.problem or None,
                 "took_s": round_seconds(response.took_s),
+                "is_truncated": response.is_truncated,
             }
             show(as_json.encode_line(fields))
         elif not response.problem:

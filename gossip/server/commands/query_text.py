@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from gossip.common.presentation.phrases import escape_text
 from gossip.core.text import printable
+from gossip.core.user_messages import MAX_ANSWER_BYTES
 from gossip.server.api import QueryResponse
 from gossip.server.commands.as_text import DATA, StyledLine
 
@@ -16,6 +17,8 @@ def format_query_response(response: QueryResponse) -> list[StyledLine]:
     """Format a response to a query: the member's name or address, then the escaped text."""
     name = _responder_name(response)
     text_lines = [printable(line) for line in response.text.splitlines()] or ["(no text)"]
+    if response.is_truncated:
+        text_lines.append(f"(truncated: an answer has at most {MAX_ANSWER_BYTES} bytes)")
     lines = (
         [f"{name}: {text_lines[0]}"]
         if len(text_lines) == 1

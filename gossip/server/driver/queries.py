@@ -14,7 +14,7 @@ from gossip.core.events import QueryReceived
 from gossip.core.node import Node
 from gossip.core.settings import LiveSettings
 from gossip.core.text import format_significant
-from gossip.core.user_messages import describe_rejection
+from gossip.core.user_messages import MAX_ANSWER_BYTES, describe_rejection
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.server.api import QueryResponse
@@ -68,14 +68,16 @@ class Queries:
 
         def ask_one(view: MemberView) -> QueryResponse:
             address = view.entry.address
-            answer = ""
+            answer = b""
             problem = ""
             try:
                 answer = self._ask_member(address, name, text, max(0.001, began + timeout_s - monotonic()))
             except QueryError as error:
                 problem = str(error)
             took_s = round(monotonic() - began, 3)
-            return QueryResponse(address, view.name or "", answer, problem, took_s)
+            kept = answer[:MAX_ANSWER_BYTES].decode("utf-8", "replace")
+            is_truncated = len(answer) > MAX_ANSWER_BYTES
+            return QueryResponse(address, view.name or "", kept, problem, took_s, is_truncated)
 
         pool = Pool(_CONCURRENT_QUERIES_MAX)
         responses = pool.imap_unordered(ask_one, members)
@@ -86,12 +88,12 @@ class Queries:
             responses.kill()
             pool.kill()  # cancel the remaining queries if the caller was interrupted
 
-    def _ask_member(self, peer: Address, name: str, text: str, timeout_s: float) -> str:
+    def _ask_member(self, peer: Address, name: str, text: str, timeout_s: float) -> bytes:
         """Return the answer of one member, which may be this node, within `timeout_s`. Raise QueryError."""
         if peer == self._node.local_record.address:
             too_late = QueryError(f"no answer within {format_significant(timeout_s, 2)} s")
             with gevent.Timeout(timeout_s, too_late):
-                return self._answer(peer, name, text, False).decode("utf-8", "replace")
+                return self._answer(peer, name, text, False)
         if self._node.table.record_of(peer) is None:
             raise QueryError("it is a legacy peer and does not support queries")
         line = self._node.messages.create_query(peer, name, text, now())

@@ -43,7 +43,7 @@ class Transport:
         source = source_ip_for(peer, self._source_ip)
         return open_stream(peer, hello, settings.streams, settings.pull.pull_timeout_s, source, self.tls)
 
-    def send_query(self, peer: Address, line: bytes, timeout_s: float) -> str:
+    def send_query(self, peer: Address, line: bytes, timeout_s: float) -> bytes:
         """Send a signed query and return the answer. Raise QueryError."""
         return send_query(peer, line, timeout_s, source_ip_for(peer, self._source_ip), self.tls)
 

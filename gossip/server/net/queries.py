@@ -4,6 +4,8 @@ The client sends a signed `#question` line. The response is one of:
 
     #answer 13        followed by that many bytes of UTF-8
     #none no hook     the reason why there is no answer
+
+An answer that exceeds `MAX_ANSWER_BYTES` is sent with one byte more than that, which marks it as truncated.
 """
 
 from __future__ import annotations
@@ -42,7 +44,7 @@ class QueryError(Exception):
 
 def send_query(
     peer: Address, line: bytes, timeout_s: float, source: str | None, tls: TlsPolicy | None = None
-) -> str:
+) -> bytes:
     """Send a signed query line (without its newline) to `peer`, and return the answer. Raise QueryError.
 
     If the line arrives too late, the peer replies with its legacy table, and the query is sent again. There
@@ -54,7 +56,7 @@ def send_query(
             with closing(connect(peer, line, deadline, source, tls)) as connection:
                 data = _read_response(connection, deadline)
                 if data is not None:
-                    return data.decode("utf-8", "replace")
+                    return data
     except TimeoutError:
         raise QueryError(f"no answer within {format_significant(timeout_s, 2)} s") from None
     except OSError as error:
@@ -93,7 +95,8 @@ def send_response(connection: Connection, answer: bytes | QueryError, timeout_s:
     if isinstance(answer, QueryError):
         data = b"#none %s\n" % printable(str(answer)).encode("utf-8")[:_REASON_BYTES]
     else:
-        data = b"#answer %d\n%s" % (len(answer[:MAX_ANSWER_BYTES]), answer[:MAX_ANSWER_BYTES])
+        sent = answer[: MAX_ANSWER_BYTES + 1]
+        data = b"#answer %d\n%s" % (len(sent), sent)
     with closing(connection):
         connection.settimeout(timeout_s)
         connection.sendall(data)
@@ -120,7 +123,6 @@ def _read_response(connection: Connection, deadline: float) -> bytes | None:
         if header is not None and len(data) - header.end() >= int(header[1]):
             return data[header.end() :][: int(header[1])]
         if not chunk:
-            # Up to 0.8.0, a node refuses a query by closing the connection.
             why = "its answer was truncated" if data else "it refused the query; see its log for the reason"
             raise QueryError(why)
         if header is None and (b"\n" in data or len(data) > MAX_ANSWER_BYTES):

@@ -29,9 +29,9 @@ pytestmark = ON_LOOPBACK
 @pytest.mark.parametrize(
     ("response", "found"),
     [
-        (b"#answer 2\nup", "up"),
-        (b"#answer 0\n", ""),
-        (b"#answer 4\n\xff\x00\n\n", "\ufffd\x00\n\n"),
+        (b"#answer 2\nup", b"up"),
+        (b"#answer 0\n", b""),
+        (b"#answer 4\n\xff\x00\n\n", b"\xff\x00\n\n"),
         (b"#answer 5\nup", QueryError("its answer was truncated")),
         (b"#none no \x1b[31mhook\n", QueryError("no \\x1b[31mhook")),
         (b"", QueryError("it refused the query; see its log for the reason")),
@@ -42,7 +42,7 @@ pytestmark = ON_LOOPBACK
         (b"x" * 2_000_000, QueryError("it did not receive the query in time")),
     ],
 )
-def test_responses_are_parsed_or_rejected(response: bytes, found: str | QueryError) -> None:
+def test_responses_are_parsed_or_rejected(response: bytes, found: bytes | QueryError) -> None:
     with FakePeer(sends(response)) as peer:
         try:
             assert send_query(peer.address, b"#question", 20.0, None) == found

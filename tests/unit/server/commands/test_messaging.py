@@ -103,6 +103,7 @@ def test_scripts_get_a_line_of_json_for_each_member(fake_node: FakeNodeApi) -> N
         "text": "up 3 days\n",
         "problem": None,
         "took_s": 0.01,
+        "is_truncated": False,
     }
     assert (rows[2]["text"], rows[2]["problem"]) == (None, "no answer within 5 s")
 
@@ -143,3 +144,13 @@ def test_event_command_suppresses_its_own_notice() -> None:
     assert line is not None
     assert is_reported_by_command(line, "event deploy v42", "web-1")
     assert not is_reported_by_command(line, "event other", "web-1")
+
+
+def test_an_event_warns_unless_this_node_would_accept_it_from_its_own_ip(fake_node: FakeNodeApi) -> None:
+    fake_node.own_tags = {"only": "here"}
+    assert not run_command(fake_node, "event deploy --tag only=here").warning
+    for networks, is_refused in (("[]", True), ("10.0.0.0/8", True), ("127.0.0.0/8", False)):
+        assert not fake_node.config.change(f"hooks.accept_from={networks}").problem
+        result = run_command(fake_node, "event deploy")
+        assert result.ok
+        assert (f"hooks.accept_from includes {OWN.host}" in result.warning) is is_refused
