@@ -163,6 +163,7 @@ def parse_node_arguments(argv: Sequence[str]) -> argparse.Namespace:
         _reject_unknown_command(parser, argv)
     args = parser.parse_args(argv)
     args.warnings = warnings
+    args.is_bare_check = args.check_config and len(argv) == 1
     args.reads_default_file = not args.config and args.from_python is None
     first = args.seed[0] if args.seed else ""
     if first.isalpha() and (first in SUBCOMMANDS or is_shell_command(first)):
@@ -203,7 +204,7 @@ def _find_sources(args: argparse.Namespace, source: ConfigSource) -> SettingsSou
 def _refuse_unsecured_start(settings: Settings, files: Sequence[str]) -> None:
     """Raise ConfigError if the node would be open to all because its package lacks the clone's settings.
 
-    Packages up to 0.11.0 contained them, so an upgrade would otherwise turn a secured node into an open one.
+    A package has the original settings files, not the edited ones of the clone that it was built from.
     """
     from gossip.common.config.errors import ConfigError
     from gossip.common.config.lint import find_omitted_security
@@ -222,6 +223,8 @@ def run_node(args: argparse.Namespace) -> int:
         from gossip.common.config.lint import find_omitted_edits, find_setting_warnings
         from gossip.server.log.catalogue import find_shadowed_fields
 
+    if args.is_bare_check:
+        _select_service_settings(args)
     settings, source = _load_node_settings(args, may_wait=not args.check_config)
     warnings = [
         *args.warnings,
@@ -264,6 +267,21 @@ def run_node(args: argparse.Namespace) -> int:
             raise
         print_error(error)
         return 1  # the certificate's IP may yet appear, and systemd does not restart after status 2
+
+
+def _select_service_settings(args: argparse.Namespace) -> None:
+    """Point a bare `--check-config` at the installed service, unless the user has edited the default file.
+
+    An operator runs it before `systemctl restart`, and an "OK" for the defaults would pass any typo.
+    """
+    from gossip.common.config.loader import is_default_file_edited
+    from gossip.ops.deploy import layout
+    from gossip.ops.settings_sources import has_service_file
+
+    if has_service_file() and not is_default_file_edited():
+        args.config = [layout.SETTINGS_FILE]
+        args.reads_default_file = False
+        args.set = [f"node.data_dir={layout.DATA_DIR}"]  # as in the unit; a collector's spool needs it
 
 
 def _reject_unknown_command(parser: CommandLineParser, argv: Sequence[str]) -> None:

@@ -31,7 +31,7 @@ class SettingsSources(NamedTuple):
     def format_lines(self, command: str) -> list[str]:
         """Return `describe()` and, if the user may have meant the service, how to run `command` for it."""
         lines = [self.describe()]
-        if (self.is_default or not self.files) and _has_service_file():
+        if (self.is_default or not self.files) and has_service_file():
             full_command = f"{program_command()} {command} --config {layout.SETTINGS_FILE}"
             lines.append(f"for the installed service, run as root: {full_command}")
         return lines
@@ -41,7 +41,7 @@ class SettingsSources(NamedTuple):
 PlannedLoader = Callable[[Sequence[str]], tuple[Settings, SettingsSources]]
 
 
-def _has_service_file() -> bool:
+def has_service_file() -> bool:
     """Return whether the service's settings file exists, or its directory is closed to this user."""
     try:
         os.stat(layout.SETTINGS_FILE)

@@ -316,3 +316,15 @@ def test_a_lack_of_receivers_points_to_the_service(service_file: Path, capsys: C
     with pytest.raises(SystemExit, match="2"):
         main(["notify", "--test"])
     assert f"notify --test --config {service_file}\n" in capsys.readouterr().err
+
+
+def test_without_arguments_the_file_of_the_service_is_checked(
+    service_file: Path, tmp_path: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(layout, "DATA_DIR", str(tmp_path))
+    service_file.write_text("[helth]\nevery_s = 1")
+    status, _, err = run([], capsys)
+    assert status == 2 and str(service_file) in err
+    service_file.write_text('log.sinks = ["tcp://127.0.0.1:5170"]')  # needs the unit's data directory
+    status, out, _ = run([], capsys)
+    assert status == 0 and f"settings from {service_file}\n" in out
