@@ -64,7 +64,7 @@ def _adopt_shell_settings(client: ControlClient, defaults: ShellSettings) -> She
     rows = json.loads(outcome["lines"][0]) if outcome["ok"] else []
     chosen = {row["setting"]: row["value"] for row in rows}
     history_file = defaults.history
-    if not client.hello.get("keeps_history", True):
+    if not client.hello["keeps_history"]:
         history_file = ""
     elif "shell.history" in chosen and client.is_same_user():
         history_file = os.path.join(client.directory, os.path.expanduser(chosen["shell.history"]))

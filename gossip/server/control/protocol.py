@@ -177,9 +177,8 @@ class OverviewMessage(_ServerMessage, frozen=True, tag="picture"):
     overview: NodeOverview = msgspec.field(name="picture")
     incomplete: str | None = None  # why the node has not finished joining
     waiting: str | None = None  # why clients should keep the members that they have
-    # These two explain why a member that a client knows may have no row. `unverified` is sent even if it is
-    # empty, which tells a client that this node explains them.
-    unverified: list[str] | msgspec.UnsetType = msgspec.UNSET
+    # These two explain why a member that a client knows may have no row.
+    unverified: list[str] = []
     allow: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     has_joined: bool | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="joined")
     is_joining: bool | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="joining")

@@ -554,3 +554,11 @@ def test_attach_fails_if_no_node_is_running(terminal: Callable[..., Terminal]) -
     nowhere = terminal("attach", "/no/such.sock")
     assert nowhere.wait_exit() == 3
     nowhere.wait_line(r"gossipd: /no/such\.sock: no node is listening there")
+
+
+def test_a_node_starts_and_is_reached_in_a_deleted_directory(spawn: Spawn, tmp_path: Path) -> None:
+    in_deleted = ("sh", "-c", 'mkdir release && cd release && rmdir ../release && exec "$@"', "sh")
+    node = spawn(HeadlessNode, free_ports(1)[0], prefix=in_deleted)
+    node.wait_event("control_opened")
+    call = spawn(Process, "state", "--socket", node.address, prefix=in_deleted)
+    assert (call.wait_exit(), call.stdout) == (0, f"{node.address} --> 0\n")

@@ -170,14 +170,7 @@ def test_tags_are_listed_changed_and_removed(fake_node: FakeNodeApi) -> None:
     ]
     assert run_command(fake_node, "set tags.zone").lines[0] == 'tags.zone is eu, by default ""'
     assert run_command(fake_node, 'set tags.role ""').lines == ('tags.role: web -> ""',)
-    assert run_command(fake_node, "set --changed").lines[1].split() == [
-        "tags.zone",
-        "eu",
-        '""',
-        "the",
-        "command",
-        "set",
-    ]
+    assert run_command(fake_node, "set --changed").lines[1].split() == ["tags.zone", "eu", '""', "`set`"]
     refused = run_command(fake_node, f"set tags.note {'x' * 600}")
     assert not refused.ok and refused.lines[0].endswith("expected at most 512 bytes for all tags, not 613")
     assert run_command(fake_node, "reload").lines == ('tags.zone: eu -> ""',)

@@ -102,6 +102,7 @@ def fake_node() -> FakeNodeApi:
     ],
 )
 def test_command_output(fake_node: FakeNodeApi, line: str, lines: tuple[str, ...]) -> None:
+    fake_node.config.change(f"hooks.accept_from={OWN.host}")  # or `event` would add a warning
     assert run_command(fake_node, line) == CommandResult(lines)
 
 
