@@ -176,8 +176,8 @@ class ConfigReloader:
         self._waiting = result.needs_restart
         changed = tuple(each.setting for each in result.changed)
         needs_restart = tuple(each.setting for each in result.needs_restart)
-        kept = {key: self.describe_source(key) for key in needs_restart}
-        self._sources = {} if loaded is None else _list_sources(loaded) | kept
+        unchanged = {key: self.describe_source(key) for key in needs_restart}
+        self._sources = {} if loaded is None else _list_sources(loaded) | unchanged
         self._log.emit(SettingsReloaded(changed, needs_restart))
         return self._warn(result, [*self._source_warnings, *_list_warnings(wanted, is_typed=self.is_typed)])
 

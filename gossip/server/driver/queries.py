@@ -75,9 +75,9 @@ class Queries:
             except QueryError as error:
                 problem = str(error)
             took_s = round(monotonic() - began, 3)
-            kept = answer[:MAX_ANSWER_BYTES].decode("utf-8", "replace")
+            start = answer[:MAX_ANSWER_BYTES].decode("utf-8", "replace")
             is_truncated = len(answer) > MAX_ANSWER_BYTES
-            return QueryResponse(address, view.name or "", kept, problem, took_s, is_truncated)
+            return QueryResponse(address, view.name or "", start, problem, took_s, is_truncated)
 
         pool = Pool(_CONCURRENT_QUERIES_MAX)
         responses = pool.imap_unordered(ask_one, members)
