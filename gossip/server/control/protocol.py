@@ -122,7 +122,7 @@ class Hello(_ServerMessage, frozen=True, tag="hello"):
     secrets: tuple[str, ...] = ()  # their names, which are public
     data_dir: str = ""
     launch: str = ""  # a digest of the command line, the working directory and the gossip port
-    takes_reports: bool = True  # older nodes lack this, and refuse a `FollowReport`
+    takes_reports: bool = True  # without it, a `follow` of 0.16.0 sends no `FollowReport`
 
 
 class ResultMessage(_ServerMessage, frozen=True, tag="outcome"):
@@ -177,9 +177,8 @@ class OverviewMessage(_ServerMessage, frozen=True, tag="picture"):
     overview: NodeOverview = msgspec.field(name="picture")
     incomplete: str | None = None  # why the node has not finished joining
     waiting: str | None = None  # why clients should keep the members that they have
-    # These two explain why a member that a client knows may have no row. `unverified` is sent even if it is
-    # empty, which tells a client that this node explains them.
-    unverified: list[str] | msgspec.UnsetType = msgspec.UNSET
+    # These two explain why a member that a client knows may have no row.
+    unverified: list[str] = []
     allow: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     has_joined: bool | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="joined")
     is_joining: bool | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="joining")
