@@ -10,6 +10,7 @@ import pytest
 from gossip.cli.main import main
 from gossip.common.config.loader import load_settings
 from gossip.ops.doctor.command import Finding, RunningNodeStatus, examine
+from gossip.server.problems.own_problems import describe_faults
 from tests.support.log.failing_collector import running_collector
 from tests.support.peers import free_addresses
 from tests.support.polling import wait_until
@@ -71,7 +72,7 @@ def test_doctor_reports_failing_sinks(tmp_path: Path) -> None:
     )
 
     def found(**failing: str) -> Finding:
-        findings = examine(own, RunningNodeStatus(1, [], failing_sinks=failing))
+        findings = examine(own, RunningNodeStatus(1, [], problems=[*describe_faults("", failing, {})]))
         return next(finding for finding in findings if finding.topic == "log")
 
     assert found().severity == "ok"

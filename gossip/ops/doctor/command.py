@@ -47,7 +47,6 @@ from gossip.common.util.text_file import awaiting_pipes
 from gossip.core.events import Event
 from gossip.core.settings import Settings, diff_settings
 from gossip.core.text import format_count, printable
-from gossip.core.views.fallback import FallbackFailure
 from gossip.core.views.inspection import LineSubject, inspect_table
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
@@ -63,10 +62,7 @@ from gossip.ops.doctor.checks_and_alerts import (
     confirm_checks_pass,
 )
 from gossip.ops.doctor.collectors import check_collectors
-from gossip.ops.doctor.fallback_checks import (
-    report_fallback_failures,
-    request_fallback_failures,
-)
+from gossip.ops.doctor.fallback_checks import try_fallback_checks
 from gossip.ops.doctor.findings import Finding, omit_older_losses, report_problem
 from gossip.ops.doctor.neighbour_table import check_neighbour_tables
 from gossip.ops.doctor.proxy_variables import adopt_proxy_variables
@@ -74,7 +70,6 @@ from gossip.ops.doctor.settings_files import (
     describe_checked_files,
     report_files,
     report_unchecked_files,
-    request_files_verdict,
 )
 from gossip.ops.doctor.stopped import StoppedNode, find_stopped_nodes, find_stopped_unit
 from gossip.ops.settings_sources import PlannedLoader, SettingsSources
@@ -89,8 +84,7 @@ from gossip.server.net.tls.certificates import parse_secret_name
 from gossip.server.net.tls.errors import TlsReason
 from gossip.server.net.tls.events import TlsCertificate, TlsCrlLoaded
 from gossip.server.problems import own_problems
-from gossip.server.problems.cluster_state import ClusterState
-from gossip.server.problems.listing import LOSS_KINDS, find_host_problems
+from gossip.server.problems.listing import LOSS_KINDS
 from gossip.server.problems.remedies import (
     DISK_HUNG,
     HIDDEN_SOURCE_REMEDY,
@@ -136,32 +130,29 @@ class RunningNodeStatus(NamedTuple):
     pid: int
     members: Sequence[Address]  # the other members that it considers alive
     lost: int = 0  # the number of dead or unreachable members
-    failing_sinks: Mapping[str, str] = {}  # the reason for each sink that accepts no events
     is_contacted: bool = True  # whether other members connect to it
-    clock_ahead_s: float | None = None  # its clock skew, if peers reject it for that
     save_error: str = ""  # why its data directory cannot be written
     is_other_user: bool = False  # it runs as another user, whose files may be unreadable here
     others_notify: bool = False  # another live member can send alerts
-    secrets: Sequence[str] | None = None  # names of the secrets it accepts; None for older versions
+    secrets: Sequence[str] = ()  # names of the secrets it accepts
     in_plain_text: Sequence[str] = ()  # members not known to use TLS, if the node allows both
     certificate_rejection: str | None = None  # why peers reject its certificate
-    live: Sequence[MemberView] = ()  # its rows in `members`, including its own
-    checks: Sequence[str] = ()  # the names of its health checks; empty for older versions
+    checks: Sequence[str] = ()  # the names of its health checks
     check_results: Mapping[str, str | None] = {}  # why each check last failed, or None if it passed
     failing_receivers: Mapping[str, str] = {}  # why the latest alert to each was not delivered
     redirected_checks: Mapping[str, str] = {}  # the redirect that each of these checks did not follow
     dead: Mapping[Address, str] = {}  # the members that it considers dead, each with the reason
-    problems: Sequence[Problem] | None = None  # None for older versions, which have no such list
-    setting_warnings: Sequence[str] = ()  # as `--check-config` prints them; empty for older versions
+    problems: Sequence[Problem] = ()
+    setting_warnings: Sequence[str] = ()  # as `--check-config` prints them
     refused_by: Mapping[str, str] = {}  # the reason of each peer that has refused its stream
-    files: FilesVerdict = FilesVerdict()  # empty for older versions
+    files: FilesVerdict = FilesVerdict()
     trial_save_error: str = ""  # why the save that the doctor asked for has not succeeded
-    fallback_failures: Mapping[str, Sequence[FallbackFailure]] = {}  # by service; empty for older versions
+    fallback_findings: Sequence[Finding] = ()
 
     @property
     def has_hung_disk(self) -> bool:
         """Whether the node is waiting for a disk. A process that joins the wait may be unable to exit."""
-        reasons = {each.reason for each in self.problems or ()}
+        reasons = {each.reason for each in self.problems}
         return DISK_HUNG in reasons or any(HUNG in why for why in self.files.errors)
 
 
@@ -228,7 +219,7 @@ def main(argv: Sequence[str], load_planned: PlannedLoader) -> int:
         listed = [finding.to_json() for finding in findings]
         print_lines([json.dumps({"node": own, "runs": running is not None, "findings": listed})])
     else:
-        for_text = omit_older_losses(findings, (running and running.problems) or ())
+        for_text = omit_older_losses(findings, running.problems if running else ())
         print_lines(_format_report(own, running, for_text))
     return int(any(finding.severity == "fail" for finding in findings))
 
@@ -284,45 +275,38 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
     for key in _REDACTED_URL_SETTINGS & values.keys():  # redacted URLs would be invalid or duplicates
         urls = ("exec:true …" if url.startswith("exec:") else url for url in values[key])  # only counted
         values[key] = [url.replace("…", f"x{nth}") for nth, url in enumerate(urls)]
-    trial_save_error = ""
-    fallback_failures = {}
-    with suppress(InvalidRequestError):  # an older version
-        trial_save_error = "".join(node.request(do="check_disk")["lines"])
-        if any(row["setting"].startswith("services.") for row in changed):
-            fallback_failures = request_fallback_failures(node)
+    trial_save_error = "".join(node.request(do="check_disk")["lines"])
+    fallback_findings = [*try_fallback_checks(node, changed)]  # before `status`, which lists a broken check
     status = run_json_command(node, "status --json")
     rows = msgspec.convert(run_json_command(node, "members --json"), list[MemberView])
     strategy = status["strategy"]  # the shell switches lies on and off without a setting
     values |= {"adversary.on": strategy is not None} | ({"adversary.strategy": strategy} if strategy else {})
-    live = [row for row in rows if row.status in LIVE_STATUSES]
-    others = [row for row in live if not row.is_own]
+    others = [row for row in rows if row.status in LIVE_STATUSES and not row.is_own]
     running = RunningNodeStatus(
         pid=node.pid,
         members=[Address.parse(row.address) for row in others],
         lost=sum(row.status in ("dead", "unreachable") for row in rows),
-        failing_sinks=status.get("failing_sinks", {}),
-        is_contacted=status.get("is_called", True),
-        clock_ahead_s=status.get("clock_ahead_s"),
-        save_error=status.get("unsaved") or "",
+        is_contacted=status["is_called"],
+        save_error=status["unsaved"] or "",
         is_other_user=_belongs_to_other_user(node.pid),
         others_notify=any(row.notifies for row in others),
-        secrets=status.get("secrets"),
-        in_plain_text=status.get("in_plain_text") or (),
-        certificate_rejection=status.get("refused"),
-        live=live,
-        checks=status.get("checks", ()),
-        check_results=status.get("check_results", {}),
-        redirected_checks=status.get("redirected_checks", {}),
-        failing_receivers=status.get("failing_receivers", {}),
-        setting_warnings=status.get("setting_warnings", ()),
+        secrets=status["secrets"],
+        in_plain_text=status["in_plain_text"] or (),
+        certificate_rejection=status["refused"],
+        checks=status["checks"],
+        check_results=status["check_results"],
+        redirected_checks=status["redirected_checks"],
+        failing_receivers=status["failing_receivers"],
+        setting_warnings=status["setting_warnings"],
         dead={Address.parse(row.address): row.blacklisted or "" for row in rows if row.status == "dead"},
-        problems=msgspec.convert(status.get("problems"), list[Problem] | None),
-        refused_by=status.get("refused_by", {}),
+        problems=msgspec.convert(status["problems"], list[Problem]),
+        refused_by=status["refused_by"],
         trial_save_error=trial_save_error,
-        fallback_failures=fallback_failures,
+        fallback_findings=fallback_findings,
     )
     if not running.has_hung_disk:
-        running = running._replace(files=request_files_verdict(node))
+        verdict = msgspec.convert(node.request(do="check_files")["verdict"], FilesVerdict)
+        running = running._replace(files=verdict)
     if running.has_hung_disk:
         values.pop("log.sinks", None)  # validating the sinks would examine their files
     options = {key: ("the running node", value) for key, value in values.items()}
@@ -349,7 +333,7 @@ def examine(
     the node has a problem of the same topic that needs fixing. `sources` hold a planned node's settings; a
     running node checks its own.
     """
-    problems = [] if running is None else _list_problems(advertised_address(settings), running)
+    problems = () if running is None else running.problems
     if running is not None and running.has_hung_disk:
         yield from map(report_problem, problems)
         yield from (
@@ -365,21 +349,6 @@ def examine(
     yield from known
     failed_topics = {each.topic for each in known if each.severity == "fail"}
     yield from (each for each in tested if each.severity != "ok" or each.topic not in failed_topics)
-
-
-def _list_problems(own: Address, running: RunningNodeStatus) -> Sequence[Problem]:
-    """Return a running node's list of problems, or for an older version what its status reveals of them."""
-    if running.problems is not None:
-        return running.problems
-    found = []
-    if running.clock_ahead_s is not None:
-        found.append(own_problems.describe_skewed_clock(own, running.clock_ahead_s))
-    if running.certificate_rejection:
-        found.append(own_problems.describe_invalid_certificate(own, running.certificate_rejection))
-    found += own_problems.describe_faults(
-        running.save_error, running.failing_sinks, running.failing_receivers
-    )
-    return found + (find_host_problems(ClusterState(running.live, (), (), time())) if running.live else [])
 
 
 def _run_tests(
@@ -423,7 +392,7 @@ def _run_tests(
     if could_contact and "loopback" not in reasons:
         yield from _check_seeds(settings, own, reports, running)
     if "cluster_mismatch" not in reasons:
-        yield from _check_cluster_name(settings, own, reports)
+        yield from _check_cluster_name(settings.node.cluster, reports)
     if "clock_skew" not in kinds:
         yield from _check_clock(reports)
     yield from _check_secrets(certificates, running)
@@ -434,7 +403,7 @@ def _run_tests(
     if running is not None:
         yield from confirm_checks_pass(running.checks, running.check_results, problems)
         yield from check_redirects(running.redirected_checks)
-        yield from report_fallback_failures(running.fallback_failures)
+        yield from running.fallback_findings
         yield from check_alerts(
             settings,
             running.failing_receivers,
@@ -598,7 +567,7 @@ def _diagnose_no_inbound(own: Address, answered: Sequence[PeerReport], running: 
             f"this node cannot connect to those peers from {own.host}: "
             "set gossip.trust_advertised on the peers, or advertise another IP"
         )
-    if any(each.kind == "source_ip_hidden" for each in running.problems or ()):
+    if any(each.kind == "source_ip_hidden" for each in running.problems):
         return (
             "connections arrive from another IP, as through a proxy: set gossip.trust_advertised on all nodes"
         )
@@ -645,7 +614,7 @@ def _check_seeds(
 
     The seeds that the running node already reports as failing or dead are left out.
     """
-    problems = (running.problems or ()) if running else ()
+    problems = running.problems if running else ()
     reported = {each.subject for each in problems if each.kind == "seed_failing"}
     if running is not None and any(each.kind in LOSS_KINDS for each in problems):
         reported |= {str(member) for member in running.dead if str(member) in settings.node.join}
@@ -667,9 +636,8 @@ def _check_seeds(
         yield Finding("note", "seeds", "node.join lists no peer: this node waits for others to join")
 
 
-def _check_cluster_name(settings: Settings, own: Address, reports: Sequence[PeerReport]) -> Iterator[Finding]:
-    """Check that all peers that replied have this node's cluster name, and note if the name is missing."""
-    cluster = settings.node.cluster
+def _check_cluster_name(cluster: str, reports: Sequence[PeerReport]) -> Iterator[Finding]:
+    """Check that all peers that replied have this node's cluster name."""
     for each in reports:
         if not each.problem and each.cluster != cluster:
             found = (
@@ -680,8 +648,6 @@ def _check_cluster_name(settings: Settings, own: Address, reports: Sequence[Peer
             return
     if cluster:
         yield Finding("ok", "cluster", cluster)
-    elif not own.is_loopback and not settings.tls.secret:
-        yield Finding("note", "cluster", "without node.cluster, this cluster can merge with any unnamed one")
 
 
 def _check_clock(reports: Sequence[PeerReport]) -> Iterator[Finding]:
@@ -719,7 +685,7 @@ def _check_secrets(certificates: Sequence[Event], running: RunningNodeStatus | N
     for event in certificates:
         if isinstance(event, TlsCertificate):
             in_files = [known.text for known in map(parse_secret_name, event.ca) if known is not None]
-    used = in_files if running is None or running.secrets is None else running.secrets
+    used = in_files if running is None else running.secrets
     if len({*map(_secret_number, used)}) > 1:  # secrets of the same generation may coexist
         found = f"key rotation is unfinished: this node accepts {' and '.join(used)}"
         do = "rerun `gossipd.py secret --rotate` with the same options: docs/SECURITY.md"
@@ -818,11 +784,9 @@ def _format_report(own: str, running: RunningNodeStatus | None, findings: Sequen
             yield f"{'':19}fix: {remedy}"
     bad = sum(finding.severity == "fail" for finding in findings)
     notes = dict.fromkeys(finding.topic for finding in findings if finding.severity == "note")
-    listed = 0 if running is None else running.lost if running.problems is None else len(running.problems)
+    listed = 0 if running is None else len(running.problems)
     if bad:
         yield f"{format_count(bad, 'problem', 'problems')} to fix"
-    elif running is not None and running.files.errors:
-        yield f"the node runs, but a restart may fail; see the notes on {', '.join(notes)}"
     elif running is not None and running.files.warnings:
         yield f"the node runs, but an edit looks wrong; see the notes on {', '.join(notes)}"
     elif running is None and any(finding.topic == "log" and finding.remedy for finding in findings):

@@ -8,21 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-import msgspec
-
-from gossip.common.control.client import ControlClient, InvalidRequestError
 from gossip.core.text import printable
-from gossip.ops.doctor.findings import Finding
+from gossip.ops.doctor.findings import Finding, report_problem
 from gossip.server.api import FilesVerdict, Problem
 from gossip.server.problems.remedies import quote_command
-
-
-def request_files_verdict(node: ControlClient) -> FilesVerdict:
-    """Return the node's verdict, or an empty one if the node is too old to give any."""
-    try:
-        return msgspec.convert(node.request(do="check_files")["verdict"], FilesVerdict)
-    except InvalidRequestError:
-        return FilesVerdict()
 
 
 def describe_checked_files(verdict: FilesVerdict) -> str:
@@ -45,12 +34,16 @@ def report_unchecked_files(named: Sequence[Path], verdict: FilesVerdict) -> Iter
 
 
 def report_files(verdict: FilesVerdict, problems: Sequence[Problem]) -> Iterator[Finding]:
-    """Yield a note for each fault of the files, unless the node's `problems` already include it."""
+    """Fail for each error that would prevent a restart, and note the edits that look wrong.
+
+    An error is left out if one of the node's `problems` has it, and that problem needs fixing too.
+    """
     reload = quote_command("reload")
+    failures = [each for each in problems if report_problem(each).severity == "fail"]
     for error in verdict.errors:
-        if not any(error in each.detail for each in problems):
-            found = f"the node's files would not load now: {error}"
-            yield Finding("note", "settings", found, f"correct the error before a restart, then run {reload}")
+        if not any(error in each.detail for each in failures):
+            found = f"a restart would fail, because the node's files would not load now: {error}"
+            yield Finding("fail", "settings", found, f"correct the error, then run {reload}")
     for warning in verdict.warnings:
         found = f"an edit that is not in effect yet looks wrong: {warning}"
         yield Finding("note", "settings", found, f"unless this is intended, correct it before {reload}")

@@ -74,7 +74,7 @@ def test_the_running_node_judges_its_edited_file_and_applies_nothing(spawn, tmp_
     def examine(edit):
         file.write_text(good + edit)
         done = launch.run([*GOSSIPD, "doctor", str(control)])
-        assert done.returncode == 0, done
+        assert done.returncode == ("a restart would fail" in done.stdout), done
         return done.stdout
 
     assert f"{file} would still load\n" in examine("")
@@ -83,7 +83,7 @@ def test_the_running_node_judges_its_edited_file_and_applies_nothing(spawn, tmp_
     for edit in ("[missing]", 'log.file = "/missing/log"', 'tls.secret = "/missing"'):
         report = examine(edit)
         assert "missing" in report and "would still load" not in report
-        assert "a restart may fail" in report.splitlines()[-1]
+        assert "a restart would fail" in report
     assert not (tmp_path / "new.log").exists()
     assert "missing" not in node.ask("status --json")[0]
     assert not any(map(node.events, ("setting_changed", "reload_refused", "config_warning")))
@@ -100,7 +100,7 @@ def test_doctor_tries_edited_listen_addresses_and_names_a_file_that_it_skips(spa
     def examine(text, named=file):
         file.write_text(text)
         done = launch.run([*GOSSIPD, "doctor", "--listen", node.address, "--config", str(named)])
-        assert done.returncode == 0, done
+        assert done.returncode == ("a restart would fail" in done.stdout), done
         return done.stdout
 
     assert "this host has no such address" in examine(f'http.listen = "192.0.2.77:{http}"')
@@ -130,7 +130,7 @@ def test_doctor_checks_the_files_of_a_directory(spawn, tmp_path, monkeypatch):
     assert f"{directory}/a.toml would still load" in report and "not checked" not in report
     assert "a.toml.new, so that file was not checked" in examine("--config=~/conf.d/a.toml.new")
     (directory / "b.toml").write_text("[helth]")
-    assert "a restart may fail" in examine()
+    assert "a restart would fail" in examine()
 
 
 @pytest.mark.parametrize("is_running", [False, True])

@@ -14,9 +14,7 @@ from gossip.cli.main import main
 from gossip.common.config import secret_file
 from gossip.common.config.loader import load_settings
 from gossip.core.settings import TlsSettings
-from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
-from gossip.core.wire.health_tags import FailingCheck
 from gossip.ops.doctor import command as doctor
 from gossip.ops.doctor.command import (
     Finding,
@@ -28,8 +26,13 @@ from gossip.ops.doctor.command import (
     _check_seeds,
     examine,
 )
+from gossip.ops.doctor.fallback_checks import try_fallback_checks
 from gossip.server.net.tls.events import TlsCertificate
-from gossip.server.problems.own_problems import describe_hidden_source
+from gossip.server.problems.own_problems import (
+    describe_hidden_source,
+    describe_invalid_certificate,
+    describe_skewed_clock,
+)
 from gossip.server.problems.remedies import quote_command
 from tests.support.peers import FakePeer, free_addresses
 from tests.support.processes import HOST, HeadlessNode, Spawn, free_ports, settings
@@ -239,24 +242,34 @@ def test_a_known_but_never_contacted_node_may_share_its_address() -> None:
 
 
 def test_a_node_rejected_for_clock_skew_is_reported() -> None:
-    findings = examine(load_settings(), RunningNodeStatus(1, [], clock_ahead_s=3600.0))
-    (finding,) = (each for each in findings if each.topic == "clock")
+    running = RunningNodeStatus(1, [], problems=[describe_skewed_clock(Address(HOST, 5001), 3600.0)])
+    (finding,) = (each for each in examine(load_settings(), running) if each.topic == "clock")
     assert finding.severity == "fail" and "is 1h00m ahead" in finding.message
 
 
+def test_passing_checks_are_confirmed():
+    running = RunningNodeStatus(1, [], checks=["web"])
+    assert Finding("ok", "health", "1 check passes") in examine(load_settings(), running)
+
+
 @pytest.mark.parametrize(
-    ("fields", "severity", "text"),
+    ("url", "healthy", "untested"),
     [
-        ({}, "ok", "1 check passes"),
-        ({"failing": (FailingCheck("web", 9, "HTTP 503"),)}, "fail", "web fails: HTTP 503"),
-        ({"more_failing": 2}, "fail", "2 health checks fail"),
-        ({"starting": (FailingCheck("web", 9),)}, "note", "Health check web has not passed yet"),
+        ("http://{address}/up", 100, []),
+        ("http://{address}/up", 101, ["on more than 100"]),
+        ("http://{address}/up", 0, ["no instance is healthy"]),
+        ("tcp://{address}", 1, ["again where it has passed"]),
     ],
 )
-def test_the_health_of_an_older_node_is_read_from_its_row(fields, severity, text):
-    running = RunningNodeStatus(1, [], live=[MemberView(f"{HOST}:1", is_own=True, **fields)], checks=["web"])
-    (finding,) = (each for each in examine(load_settings(), running) if each.topic == "health")
-    assert finding.severity == severity and text in finding.message
+def test_what_a_fallback_test_leaves_out_is_named(url, healthy, untested):
+    def request(do, **_):
+        services = [{"name": "shop", "healthy": healthy}, {"name": "plain", "healthy": 0}]
+        return {"ok": True, "lines": [json.dumps(services)] if do == "run" else []}
+
+    rows = [{"setting": "services.shop", "value": ["port_tag=[http]", f"fallback_check={url}"]}]
+    findings = try_fallback_checks(SimpleNamespace(request=request), rows)
+    for finding, text in zip(findings, untested, strict=True):
+        assert "service shop was not tested" in finding.message and text in finding.message
 
 
 def test_a_check_whose_failure_is_still_excused_is_not_said_to_pass():
@@ -367,11 +380,9 @@ def test_a_rejected_certificate_is_reported_even_if_its_files_are_now_valid(tmp_
     node = load_settings(
         sets=[f"tls.{name}={getattr(files, name)}" for name in ("mode", "cert", "key", "ca")]
     )
-    reported = [
-        each
-        for each in examine(node, RunningNodeStatus(1, [], certificate_rejection="it expired"))
-        if each.topic == "tls"
-    ]
+    problem = describe_invalid_certificate(Address(HOST, 5001), "it expired")
+    running = RunningNodeStatus(1, [], certificate_rejection="it expired", problems=[problem])
+    reported = [each for each in examine(node, running) if each.topic == "tls"]
     assert reported[0].severity == "fail" and reported[0].message.endswith("certificate: it expired")
     assert reported[0].remedy.startswith(f"run {quote_command('reload')} if")
 

@@ -52,10 +52,9 @@ def build_node(departures, members=0):
 
 def run_doctor(node, monkeypatch, capsys, *options):
     def request(do, line=""):
-        return {"lines": run_command(node, line).lines if do == "run" else ()}
+        return {"lines": run_command(node, line).lines if do == "run" else (), "verdict": {}}
 
     monkeypatch.setattr(doctor, "_contact_peers", lambda *_: [])
-    monkeypatch.setattr(doctor, "request_files_verdict", lambda _: doctor.FilesVerdict())
     found = doctor._read_running_node(SimpleNamespace(request=request, pid=os.getpid()))
     monkeypatch.setattr(doctor, "_find_node", lambda *_: (*found, []))
     doctor.main(["a", *options], None)

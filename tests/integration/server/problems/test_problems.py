@@ -11,7 +11,6 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.common.config.loader import with_values
-from gossip.common.control.client import InvalidRequestError
 from gossip.core import events as ev
 from gossip.core.dissemination.completeness import Awaited
 from gossip.core.settings import DnsSettings, NodeSettings, Settings
@@ -301,9 +300,7 @@ def read_page(batches):
 
 def run_doctor(node, monkeypatch):
     def request(do, line=""):
-        if do != "run":  # as an older node answers
-            raise InvalidRequestError(do)
-        return {"lines": run_command(node, line).lines}
+        return {"lines": run_command(node, line).lines if do == "run" else (), "verdict": {}}
 
     monkeypatch.setattr(doctor, "_contact_peers", lambda *_: [])
     return [*doctor.examine(*doctor._read_running_node(SimpleNamespace(request=request, pid=os.getpid())))]
