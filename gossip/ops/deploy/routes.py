@@ -11,10 +11,12 @@ from __future__ import annotations
 import re
 import shutil
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
+from fnmatch import translate
 from ipaddress import ip_address
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from gossip.common.control.members import TemplateMember
@@ -30,6 +32,8 @@ from gossip.ops.deploy.ssh import Destination, destination_args
 
 _UNCONFIGURED_HOST: Final = "gossipd-no-machine"  # matches only the defaults of an ssh config
 _SAFE_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")  # as an ssh argument
+_CONFIG_FILE: Final = re.compile(r"Reading configuration data (.+)")  # in the output of `ssh -v`
+_CONDITION: Final = re.compile(r"(?im)^[ \t]*(host|match)[ \t=]+([^#\n]*)")
 _TEST_LOGINS_MAX: Final = 3  # per jump host; some of its hosts may refuse the login
 
 
@@ -40,6 +44,7 @@ class _SshConfig(NamedTuple):
     port: str
     proxy: str  # the ProxyJump or ProxyCommand line, or ""
     settings: list[str]  # all lines, except those that only repeat the destination
+    files: list[str]  # the config files that ssh has read
 
 
 def choose_routes(
@@ -53,11 +58,11 @@ def choose_routes(
     """
     given = Destination.parse(at)
     defaults = _read_ssh_config(_UNCONFIGURED_HOST)
-    names = list({member.name for member in members if _SAFE_NAME.fullmatch(member.name)})
-    with ThreadPoolExecutor(8) as pool:
-        configs = dict(zip(names, pool.map(_read_ssh_config, names), strict=True))
+    names = {member.name for member in members if _SAFE_NAME.fullmatch(member.name)}
+    configs = _read_special_configs(names, defaults)
     aliases = {name: config for name, config in configs.items() if config.settings != defaults.settings}
     addresses = _resolve_aliases(aliases, at, fleet)
+    ip_configs = _read_special_configs({each.host for each in members if each.name in aliases}, defaults)
     at_config = _read_ssh_config(at) if at else None
     at_ip = Address.parse(view.own.address).host if at_config and not _is_pool(at_config.hostname) else ""
     routes = {
@@ -70,7 +75,13 @@ def choose_routes(
         if is_at_node or not (alias and _leads_only_to(addresses[member.name], member.host)):
             continue
         route = Destination(given.user, member.name, given.port if alias.port == defaults.port else "")
-        if _is_in_cluster_network(alias, member.host, at, at_config):
+        # The IP means the same host as in the member list if it is public, or if the alias takes the way
+        # by which the list was fetched, or the way to the IP itself.
+        if (
+            ip_address(member.host).is_global
+            or (at_config is not None and _shares_network(alias, at, at_config))
+            or alias.proxy == ip_configs.get(member.host, defaults).proxy
+        ):
             routes[member.id] = route
         else:
             unproven.setdefault(alias.proxy, {})[member.id] = route
@@ -81,16 +92,6 @@ def choose_routes(
             ignored = join_with_and([route.host for route in candidates.values()])
             print_note(f"ignoring the ssh config for {ignored}: a test login did not reach this cluster")
     return routes
-
-
-def _is_in_cluster_network(alias: _SshConfig, ip: str, at: str, at_config: _SshConfig | None) -> bool:
-    """Return whether `ip` means the same host through an alias as it does in the member list.
-
-    This holds for a public IP, for the way by which the list was fetched, and for the way to the IP itself.
-    """
-    if at_config is not None and _shares_network(alias, at, at_config):
-        return True
-    return ip_address(ip).is_global or alias.proxy == _read_ssh_config(ip).proxy
 
 
 def _shares_network(alias: _SshConfig, at: str, at_config: _SshConfig) -> bool:
@@ -116,20 +117,56 @@ def _reaches_members(routes: Mapping[str, Destination], view: ClusterView, fleet
     return bool(reached)
 
 
+def _read_special_configs(hosts: Set[str], defaults: _SshConfig) -> dict[str, _SshConfig]:
+    """Return the ssh config of those `hosts` for which it may differ from the `defaults`.
+
+    Only ssh can evaluate its config, but that takes a process per host, and most configs name few members.
+    """
+    if not defaults.settings:  # ssh is missing, or refuses its config
+        return {}
+    special = [*filter(_compile_host_patterns(defaults).match, hosts)]
+    with ThreadPoolExecutor(8) as pool:
+        return dict(zip(special, pool.map(_read_ssh_config, special), strict=True))
+
+
+def _compile_host_patterns(defaults: _SshConfig) -> re.Pattern[str]:
+    """Return a pattern for every host that the config may single out. In doubt, it matches all hosts."""
+    any_host = re.compile("")
+    if _UNCONFIGURED_HOST in str(defaults.settings) or "canonicalizehostname false" not in defaults.settings:
+        return any_host  # the defaults depend on the name, as with `HostName %h.example.com`
+    patterns = {_UNCONFIGURED_HOST}
+    try:
+        text = "\n".join(Path(file).read_text("utf-8", "replace") for file in defaults.files)
+    except OSError:
+        return any_host
+    for keyword, line in _CONDITION.findall(text):
+        words = {word.strip("!\"'") for word in line.lower().split()}
+        if keyword.lower() == "host":
+            patterns |= words - {"*"}
+        elif not words <= {"all", "final", "canonical"}:  # `Match exec` may depend on anything
+            return any_host
+    return re.compile("|".join(map(translate, patterns)), re.IGNORECASE)
+
+
 def _read_ssh_config(destination: str) -> _SshConfig:
     """Return what `ssh -G` prints for a destination. All fields are empty if ssh is missing or fails."""
     # ControlPath would differ for every host, because it contains the host's name or a hash of it.
-    command = [shutil.which("ssh") or "true", "-G", "-oControlPath=none", *destination_args(destination)]
-    output = subprocess.run(
-        command, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace"
-    ).stdout
-    lines = output.splitlines()
+    command = [
+        shutil.which("ssh") or "true",
+        "-G",
+        "-v",
+        "-oControlPath=none",
+        *destination_args(destination),
+    ]
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace")
+    lines = done.stdout.splitlines()
     values = dict(line.partition(" ")[::2] for line in lines)
     return _SshConfig(
         hostname=values.get("hostname", ""),
         port=values.get("port", ""),
         proxy=values.get("proxyjump") or values.get("proxycommand", ""),
         settings=[line for line in lines if line.partition(" ")[2].lower() != destination.lower()],
+        files=_CONFIG_FILE.findall(done.stderr),
     )
 
 

@@ -132,6 +132,9 @@ def routes_for(picture: dict[str, Any], at: str) -> list[str]:
         ("Host web-2\n HostName 10.0.0.2\n Port 23", "ada@web-2"),
         ("Host web-2\n HostName 10.9.9.2", "ada@10.0.0.2:2222"),
         ("Host web-*\n User root", "ada@10.0.0.2:2222"),
+        ("Host *\n HostName %h.dual", "ada@web-2:2222"),
+        ('HOST="web-?" # a comment\n HostName 10.0.0.2', "ada@web-2:2222"),
+        ("Match originalhost a,web-2\n HostName 10.0.0.2", "ada@web-2:2222"),
         ("Host web-*\n HostName %h.dual", "ada@web-2:2222"),
         ("Host web-*\n HostName %h.pool", "ada@10.0.0.2:2222"),
         ("Host web-* lb\n ProxyJump gate", "ada@web-2:2222"),  # resolved on lb
@@ -150,6 +153,17 @@ def test_an_alias_must_resolve_to_the_member(
     inside = Mock(request=lambda resolve: {"addresses": {name: ["10.0.0.2"] for name in resolve}})
     monkeypatch.setattr(Fleet, "connect", lambda *_: inside)
     assert routes_for(view_of("first", "web-2"), "ada@lb:2222") == ["ada@lb:2222", route]
+
+
+def test_ssh_runs_only_for_the_members_that_its_config_names(ssh_config, monkeypatch):
+    included = ssh_config.with_name("included")
+    included.write_text("Host web-2\n HostName 10.0.0.2")
+    ssh_config.write_text(f"Include {included}\nHost *\n User ada\nMatch final all\n Compression yes")
+    read = Mock(wraps=routes._read_ssh_config)
+    monkeypatch.setattr(routes, "_read_ssh_config", read)
+    found = routes_for(view_of(*(f"web-{number}" for number in range(1, 201))), "")
+    assert found[:3] == ["10.0.0.1", "web-2", "10.0.0.3"]
+    assert read.call_count == 2
 
 
 @pytest.mark.parametrize(("started", "route"), [(1000, "web-2"), (2000, "10.0.0.2"), (None, "10.0.0.2")])
@@ -216,6 +230,12 @@ def test_the_wait_lasts_as_long_as_the_node_says(wait_for_view, incomplete):
     assert (
         len(wait_for_view(*[waiting] * 200, {"picture": view_of("a", "b", "c"), "waiting": None}).rows) == 3
     )
+
+
+def test_a_hosts_settings_may_have_a_byte_order_mark(tmp_path, monkeypatch):
+    (tmp_path / "settings").write_text('node.listen = "10.0.0.7:6001"', "utf-8-sig")
+    monkeypatch.setattr(bootstrap, "SETTINGS_FILE", str(tmp_path / "settings"))
+    assert bootstrap.gather_facts("", "/")["known_as"] == "10.0.0.7:6001"
 
 
 def test_a_host_with_musl_reports_no_glibc(monkeypatch: pytest.MonkeyPatch) -> None:
