@@ -120,7 +120,7 @@ def test_roll_and_inventory_work_across_versions(spawn, tmp_path, tool_version, 
     inventory = json.loads(run(tool_version, tmp_path, "inventory", *source))
     assert inventory["role_web"] == {"hosts": ["web-1", "web-2"]}
 
-    options = ("--json", "--settle-s", "0", "--well-s", "60")
+    options = ("--json", "--settle-s", "0", "--health-timeout-s", "60")
     output = run(tool_version, tmp_path, "roll", "role=web", *source, *options, "--", "echo", "deployed")
     reports = [json.loads(line) for line in output.splitlines()]
     assert [(each["name"], each["output"], each["is_drained"]) for each in reports] == [

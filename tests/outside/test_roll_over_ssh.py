@@ -209,8 +209,10 @@ def test_a_killed_roll_blocks_only_while_its_command_runs(site: SshSite, webs: l
     wait_for_text(log, "began")
     roll.kill()
     roll.wait()
-    said = site.run(*ROLL, "--well-s=1", "--", "true", status=1)
-    assert re.search(r"still running as process \d+ \(waited 1 s; extend this with --well-s\)", said)
+    said = site.run(*ROLL, "--health-timeout-s=1", "--", "true", status=1)
+    assert re.search(
+        r"still running as process \d+ \(waited 1 s; extend this with --health-timeout-s\)", said
+    )
     (site.home / "go").touch()
     site.run("roll", "web-1", "--settle-s=0", "--", "true")
     assert not any(ill(webs[0]).values())

@@ -48,6 +48,7 @@ class Command:
     is_quoted: bool
     terminal: TerminalMode
     timeout_s: float | None
+    watches_input: bool = False
 
 
 class JobResult(NamedTuple):
@@ -55,6 +56,7 @@ class JobResult(NamedTuple):
 
     status: int
     is_timed_out: bool
+    has_read_input: bool = False  # known only with `watches_input`, or on a terminal
 
 
 class JobLostError(DeployError):
@@ -213,7 +215,9 @@ class Job:
                     self._handle_event(event)
                 if "status" in event:
                     session.finish()
-                    return JobResult(event["status"], event["is_timed_out"])
+                    has_prompted = self._command.terminal == "always" and bool(self._prompted_at)
+                    has_read_input = event.get("has_read_input", False) or has_prompted
+                    return JobResult(event["status"], event["is_timed_out"], has_read_input)
                 self._detect_prompt(session)
                 self._show(self._display_splitter.flush(_PARTIAL_LINE_S))
         finally:

@@ -11,7 +11,7 @@ memory, so a new relay can resume where a lost one ended. All messages are lines
 1. The client sends `{"id", "next", "start"}`. With `start` (see `Job`), the relay starts the supervisor.
 2. The relay sends the events from the number `next` on, each after `EVENT_PREFIX` and with its `number`:
    `{"pid"}`, then any number of `{"output"}` and `{"terminal", "is_hidden"}`, then `{"status",
-   "is_timed_out"}`. `{"problem"}` means that the job could not be started or no longer exists.
+   "is_timed_out", "has_read_input"}`. `{"problem"}` means that the job could not be started or is gone.
 3. Meanwhile the client may send `{"input"}` for the terminal or `{"stop"}`. It ends with `{"collected"}`.
 """
 
@@ -81,6 +81,14 @@ def read_login_environment() -> dict[str, str]:
             environment.pop("LC_CTYPE", None)
     environment.pop("SHLVL", None)  # bash reads ~/.bashrc under sshd only at the first level
     return environment
+
+
+def open_one_space() -> int:
+    """Return a pipe that yields a space and then ends. A newline would answer a prompt with its default."""
+    reader, writer = os.pipe()
+    os.write(writer, b" ")
+    os.close(writer)
+    return reader
 
 
 def set_process_name() -> None:
@@ -205,6 +213,8 @@ class Job:
     - "always": input and output are a terminal, as under `ssh -t`.
     - "for_sudo": if sudo needs a password, the command gets a terminal as /dev/tty only. Its input and output
       stay as they are, so that prompts can be told from output.
+
+    With `watches_input`, the input is one space instead of nothing. If it is gone, the command has read it.
     """
 
     def __init__(self, start: dict[str, Any]) -> None:
@@ -227,12 +237,13 @@ class Job:
             environment |= TERMINAL_VARIABLES
         is_on_terminal = start["terminal"] == "always"
         output, child_output = os.pipe()
+        self._input = open_one_space() if start["watches_input"] else subprocess.DEVNULL
         shell = choose_shell(needs_posix=start["is_quoted"])
         home = environment.get("HOME", "")
         self._process = subprocess.Popen(
             [os.path.basename(shell), "-c", start["line"]],
             executable=shell,
-            stdin=self._child_terminal if is_on_terminal else subprocess.DEVNULL,
+            stdin=self._child_terminal if is_on_terminal else self._input,
             stdout=self._child_terminal if is_on_terminal else child_output,
             stderr=subprocess.STDOUT,
             cwd=home if os.path.isdir(home) else "/",
@@ -260,7 +271,11 @@ class Job:
         deadline = time.monotonic() + FINAL_OUTPUT_S
         for reader in self._readers:
             reader.join(max(0.0, deadline - time.monotonic()))
-        self._events.append(status=status if status >= 0 else 128 - status, is_timed_out=self._is_timed_out)
+        self._events.append(
+            status=status if status >= 0 else 128 - status,
+            is_timed_out=self._is_timed_out,
+            has_read_input=self._input != subprocess.DEVNULL and not os.read(self._input, 1),
+        )
         self._is_collected.wait(
             RESULT_RETENTION_S if self._stopper is None or self._is_timed_out else KILL_AFTER_S
         )

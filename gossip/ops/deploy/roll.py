@@ -10,12 +10,9 @@ The whole deploy runs in worker threads. The main thread only serves prompts and
 from __future__ import annotations
 
 import argparse
-import fcntl
-import os
 import resource
 import signal
 import sys
-import termios
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -42,6 +39,7 @@ from gossip.ops.deploy import DeployError, roll_report
 from gossip.ops.deploy.fleet import WORKERS_MAX, Fleet, print_or_discard
 from gossip.ops.deploy.member_list import fetch_cluster_view, report_fetch_error
 from gossip.ops.deploy.roll_host import HostUpdate, RollControl
+from gossip.ops.deploy.roll_input import INPUT_ADVICE, is_fresh_file
 from gossip.ops.deploy.roll_options import build_parser, parse_arguments
 from gossip.ops.deploy.roll_plan import (
     describe_outage,
@@ -74,6 +72,8 @@ def roll(argv: Sequence[str]) -> int:
     """
     parser = build_parser()
     args = parse_arguments(parser, argv)
+    if is_fresh_file():
+        parser.error(INPUT_ADVICE)
     fleet = Fleet(show_progress=not args.json)
     try:
         view = fetch_cluster_view(args.at, args.socket, fleet)
@@ -84,11 +84,9 @@ def roll(argv: Sequence[str]) -> int:
         routes = choose_routes(remote, args.at, view, fleet)
     except (SocketError, DeployError) as error:
         return report_fetch_error(error)
-    if _has_unread_input():
-        print_note("warning: standard input is not passed to the command; copy a script to the hosts first")
     _allow_open_files(_FILES_PER_HOST * len(todo))
     control = RollControl(args, fleet, view)
-    control.may_update_in_service |= is_named_alone(group, args.group)
+    control.is_named_alone = is_named_alone(group, args.group)
     updates = [HostUpdate(control, member, str(routes.get(member.id, ""))) for member in todo]
     deploy = _RollingDeploy(control, group, updates)
     try:
@@ -148,14 +146,6 @@ def _print_near_misses(members: Sequence[TemplateMember], selector: Selector) ->
         for member in select_members(members, rest):
             if member.id not in selected and (why := query.explain_near_miss(member.tags)):
                 print_note(printable(f"omitting {member.name}, which DNS would match: {why}"))
-
-
-def _has_unread_input() -> bool:
-    """Return whether data is waiting in a file or pipe on standard input, as for `-- bash <deploy.sh`."""
-    try:
-        return not os.isatty(0) and any(fcntl.ioctl(0, termios.FIONREAD, bytes(4)))
-    except OSError:  # closed, or /dev/null
-        return False
 
 
 def _allow_open_files(count: int) -> None:
@@ -266,7 +256,7 @@ class _RollingDeploy:
         hosts = [group[update.member.id] for update in batch]
         exposure = find_exposure(members.values(), hosts, self._control.policy)
         why = "" if self._args.force else find_blocker([*group.values()], hosts)
-        if why or (exposure and not self._control.may_update_in_service):
+        if why or (exposure and not self._control.accepts_exposure([*members.values()], hosts)):
             names = join_with_and([update.member.name for update in batch])
             raise DeployError(f"{names} not started because {why or exposure}; use --force to override")
         if exposure and self._args.json:

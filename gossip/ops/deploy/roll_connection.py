@@ -121,10 +121,6 @@ class NodeConnection:
         first_line = str(reply["lines"][0])
         if reply["ok"] or first_line.startswith("{"):
             return first_line
-        if reply["is_misuse"]:
-            raise DeployError(
-                f"gossipd on this host is too old; upgrade it with `gossipd install`: {first_line}"
-            )
         raise DeployError(first_line)
 
     def run_health_checks(self) -> dict[str, str | None]:

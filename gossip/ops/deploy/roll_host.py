@@ -15,7 +15,7 @@ import argparse
 import json
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from random import sample
@@ -37,7 +37,8 @@ from gossip.ops.deploy.roll_connection import (
     RollOwner,
     UnavailableError,
 )
-from gossip.ops.deploy.roll_plan import DRAIN_REASON, find_exposure
+from gossip.ops.deploy.roll_input import INPUT_ADVICE, StandardInput
+from gossip.ops.deploy.roll_plan import DRAIN_REASON, find_exposure, is_exposed_by_other_roll
 from gossip.ops.deploy.ssh import UnansweredPromptError
 
 _HOST_DOWN_TIMEOUT_S: Final = 600.0  # for a reboot or a network outage
@@ -65,12 +66,19 @@ class RollControl:
         self.view = view
         self.policy = view.policy
         self.fleet = fleet
-        self.may_update_in_service = bool(args.force)  # even a host that discovery still returns
+        self.is_named_alone = False  # the user has selected one host, by its name or address
+        self.input = StandardInput()
         self.owner = RollOwner.for_this_process()
         self.is_stopping = Event()
         self.has_failed = Event()
         self._uninformed: set[str] = set()  # the addresses that a warning has named
         self._mutex = Lock()
+
+    def accepts_exposure(self, members: Sequence[TemplateMember], batch: Sequence[TemplateMember]) -> bool:
+        """Return whether `batch` may be updated even if no other host takes over its traffic."""
+        if self.args.force:
+            return True
+        return self.is_named_alone and not is_exposed_by_other_roll(members, batch, self.policy)
 
     def warn_about_uninformed(self, view: ClusterView, *drained: TemplateMember) -> None:
         """Name the former members in `view` that cannot learn of these drains, each once. Thread-safe."""
@@ -84,6 +92,11 @@ class RollControl:
             self._uninformed.update(row.address for row in rows)
         if rows:
             self.fleet.board.print_note(f"warning: {describe_uninformed(rows)}")
+
+
+def describe_timeout(problem: str, limit_s: float) -> str:
+    """Add to `problem` how long the roll has waited, and how to let it wait longer."""
+    return f"{problem} (waited {limit_s:g} s; extend this with --health-timeout-s)"
 
 
 def _estimate_drained_s(host: MemberRow) -> float:
@@ -117,7 +130,13 @@ class HostUpdate:
         if self._args.tty:
             terminal = "always"
         self.job = Job(
-            Command(self._args.line, len(self._args.command) > 1, terminal, self._args.timeout_s),
+            Command(
+                line=self._args.line,
+                is_quoted=len(self._args.command) > 1,
+                terminal=terminal,
+                timeout_s=self._args.timeout_s,
+                watches_input=control.input.is_open,
+            ),
             on_start=self.node.record_command,
             on_output=lambda lines: self._fleet.board.announce(member.name, *(f"| {line}" for line in lines)),
             keep_output=self._args.json,
@@ -154,11 +173,15 @@ class HostUpdate:
         view = self._wait_for(self._read_view)
         self._control.warn_about_uninformed(view, self.member)
         before = view.own.drained
+        exposure = ""
         if before in (None, DRAIN_REASON):
             self._drain()
-            self._show_progress("waiting for open requests")
-            self._pause(self._args.settle_s, self._control.has_failed)
-        exposure = "" if self._control.has_failed.is_set() else self._wait_for(self._find_exposure)
+            # Another roll may have drained the last other host just now. Do not keep the service empty.
+            if not (exposure := self._wait_for(self._find_exposure)):
+                self._show_progress("waiting for open requests")
+                self._pause(self._args.settle_s, self._control.has_failed)
+        if not (exposure or self._control.has_failed.is_set()):
+            exposure = self._wait_for(self._find_exposure)
         if exposure or self._control.has_failed.is_set():
             if before is None:
                 self._undrain()
@@ -195,9 +218,9 @@ class HostUpdate:
 
     def _find_exposure(self) -> str:
         """Return why the traffic has not moved to other hosts, or "". They may have failed meanwhile."""
-        if self._control.may_update_in_service:
-            return ""
         live, _ = members_from_view(self._read_view())
+        if self._control.accepts_exposure(live, [self.member]):
+            return ""
         return find_exposure(live, [self.member], self._control.policy)
 
     def _drain(self) -> None:
@@ -290,6 +313,8 @@ class HostUpdate:
                 raise DeployError(
                     f"the command timed out after {self._args.timeout_s:g} s; allow more with --timeout-s"
                 )
+            if result.has_read_input and self._control.input.wait_for_data(self._fleet.stopped):
+                raise DeployError(f"the command ran without the input that it tried to read: {INPUT_ADVICE}")
             if not result.status:
                 return
             if result.status not in _SHUTDOWN_STATUSES:
@@ -320,7 +345,7 @@ class HostUpdate:
                         lost_at = time.monotonic()
                     if time.monotonic() > lost_at + limit_s:
                         problem = f"the command may still be running, but the host does not respond: {error}"
-                        raise DeployError(self._describe_timeout(problem, limit_s)) from None
+                        raise DeployError(describe_timeout(problem, limit_s)) from None
             self._show_progress("connection lost; reconnecting")
             self._pause(_RECHECK_S)
             self.node.regain_lock()
@@ -390,12 +415,9 @@ class HostUpdate:
                 is_down = isinstance(error, HostDownError)
                 limit_s = max(self._args.health_timeout_s, _HOST_DOWN_TIMEOUT_S if is_down else min_limit_s)
                 if time.monotonic() > max(began, self.node.connected_at) + limit_s:
-                    raise type(error)(self._describe_timeout(str(error), limit_s)) from None
+                    raise type(error)(describe_timeout(str(error), limit_s)) from None
                 self._show_progress(f"waiting: {error}")
             self._pause(_POLL_INTERVAL_S)
-
-    def _describe_timeout(self, problem: str, limit_s: float) -> str:
-        return f"{problem} (waited {limit_s:g} s; extend this with {self._args.health_timeout_option})"
 
     def _pause(self, seconds: float, ends_early: Event | None = None) -> None:
         """Sleep, or less if `ends_early` is set. Raises DeployError as soon as the roll is aborted."""

@@ -17,14 +17,6 @@ _DAY_S: Final = 86_400
 _REPEATED: Final = ("at", "socket", "settle_s", "health_timeout_s", "timeout_s", "tty", "force")
 
 
-class _StoreHealthTimeout(argparse.Action):
-    """Stores the timeout, and the name under which the user knows the option, for error messages."""
-
-    def __call__(self, parser: object, namespace: argparse.Namespace, values: Any, _: object = None) -> None:
-        namespace.health_timeout_s = values
-        namespace.health_timeout_option = self.option_strings[0]
-
-
 def build_parser() -> CommandLineParser:
     """Return the parser for the arguments before `--`."""
     parser = CommandLineParser(
@@ -51,10 +43,6 @@ def build_parser() -> CommandLineParser:
         "--health-timeout-s",
         "how long to wait for a host's health checks to pass (default 60)",
         default=60.0,
-        action=_StoreHealthTimeout,
-    )
-    add_seconds(
-        "--well-s", "older name of --health-timeout-s", dest="health_timeout_s", action=_StoreHealthTimeout
     )
     add_seconds("--canary-s", "update the first host alone, and watch it in service this long", default=0.0)
     add_seconds("--timeout-s", "stop the command if it runs longer on a host (default: no limit)")
@@ -67,7 +55,6 @@ def build_parser() -> CommandLineParser:
     add("--dry-run", action="store_true", help="only print the order of the hosts and check SSH access")
     add("--json", action="store_true", help="print one line of JSON per host")
     add_node_arguments(parser)
-    parser.set_defaults(health_timeout_option="--health-timeout-s")
     return parser
 
 
@@ -77,8 +64,7 @@ def parse_arguments(parser: CommandLineParser, argv: Sequence[str]) -> argparse.
     Adds `selector`; `command`, the words after `--`; and `line`, the shell command that they stand for.
     """
     separator = argv.index("--") if "--" in argv else len(argv)
-    # `--h` and `--he` abbreviated `--help` before `--health-timeout-s` made them ambiguous.
-    args = parser.parse_args(["--help" if word in ("--h", "--he") else word for word in argv[:separator]])
+    args = parser.parse_args(argv[:separator])
     args.command = argv[separator + 1 :]
     if not "".join(args.command).strip():
         parser.error("expected -- and a command, as in: roll role=web -- sudo systemctl restart shop")

@@ -14,12 +14,13 @@ from gossip.common.control.members import TemplateMember, members_from_view
 from gossip.common.control.rows import ClusterView
 from gossip.common.presentation.member_text import join_with_and
 from gossip.common.usage.selector import Selector
-from gossip.core.views.selection import Policy, Service, find_unserved, list_services, select
+from gossip.core.views.selection import AVAILABLE, Policy, Service, find_unserved, list_services, select
 from gossip.core.views.services import list_instances, select_instances
 
 DRAIN_REASON: Final = "gossipd roll"  # `roll` undrains only hosts drained with this reason
 _RACK_TAG: Final = "rack"  # the tag that names a failure domain
-_STARTING_PREFIX: Final = "starting: "  # a node of 0.5.1 lists a starting member as drained for this reason
+# If a starting member's record has room only for a summary of its health, it reads as such a drain.
+_STARTING_PREFIX: Final = "starting: "
 
 
 def read_members(view: ClusterView) -> dict[str, TemplateMember]:
@@ -119,12 +120,12 @@ def find_blocker(group: Sequence[TemplateMember], batch: Sequence[TemplateMember
     """Return why it is unsafe to drain `batch` now, or "" if it is safe.
 
     It is unsafe if another member of `group` is down or broken, or if no member of a group of several would
-    remain in service. A batch of broken hosts is safe, unless it has the last healthy host of a service.
+    remain in service. Broken hosts may always be repaired, as long as `find_exposure` has no objection.
     """
     ids = {member.id for member in batch}
     others = [member for member in group if member.id not in ids]
     if all(map(is_broken, batch)):
-        return _find_lost_service(batch, [member for member in others if member.health in LIVE_STATUSES])
+        return ""
     for member in others:
         if outage := describe_outage(member):
             return f"{member.name} is {outage}{_advise_retiring(member)}"
@@ -138,16 +139,6 @@ def _advise_retiring(member: TemplateMember) -> str:
     if member.health in LIVE_STATUSES or not member.fallback:
         return ""
     return f" (if it will not return, run `gossipd retire {quote(member.name)}`)"
-
-
-def _find_lost_service(batch: Sequence[TemplateMember], others: Sequence[TemplateMember]) -> str:
-    """Describe a service that is healthy in `batch` and unhealthy on all `others` that offer it, or ""."""
-    for member in batch:
-        for service in list_services(member.tags):
-            offering = [each for each in others if service.matches(each.tags)]
-            if offering and select([member], service, Policy()) and not select(offering, service, Policy()):
-                return f"no other host in the group is healthy for {service}"
-    return ""
 
 
 def find_exposure(members: Iterable[TemplateMember], batch: Sequence[TemplateMember], policy: Policy) -> str:
@@ -181,6 +172,22 @@ def find_exposure(members: Iterable[TemplateMember], batch: Sequence[TemplateMem
             if _lists_any(service, [undrained], policy) and not _lists_any(service, others, policy):
                 return f"no other host can take over service {service.name} from {member.name}"
     return ""
+
+
+def is_exposed_by_other_roll(
+    members: Sequence[TemplateMember], batch: Sequence[TemplateMember], policy: Policy
+) -> bool:
+    """Return whether the hosts that could take over from `batch` are all drained by other rolls.
+
+    Whoever names a service's only host accepts the outage. Two operators who each name one of two hosts have
+    accepted nothing, so the second must stop.
+    """
+    ids = {member.id for member in batch}
+    restored = [
+        replace(each, availability=AVAILABLE) if each.drained == DRAIN_REASON and each.id not in ids else each
+        for each in members
+    ]
+    return bool(find_exposure(members, batch, policy)) and not find_exposure(restored, batch, policy)
 
 
 def _lists_any(service: Service, members: Sequence[TemplateMember], policy: Policy) -> bool:

@@ -14,7 +14,7 @@ from gossip.common.control.client import LIVE_STATUSES
 from gossip.common.control.members import TemplateMember
 from gossip.common.control.rows import read_view
 from gossip.ops.deploy import DeployError
-from gossip.ops.deploy.roll_host import HostUpdate, RollControl
+from gossip.ops.deploy.roll_host import HostUpdate, RollControl, describe_timeout
 from gossip.ops.deploy.roll_plan import describe_outage, keep_fallback, read_members
 
 _WATCH_INTERVAL_S: Final = 1.0
@@ -72,8 +72,7 @@ class GroupWatch:
             except DeployError as error:
                 is_late = time.monotonic() > deadline and attempts >= min(_SOURCES_MIN, len(self._sources))
                 if is_late or self._control.fleet.stopped.wait(_RETRY_INTERVAL_S):
-                    option = self._control.args.health_timeout_option
-                    raise DeployError(f"{error} (waited {limit_s:g} s; extend this with {option})") from None
+                    raise DeployError(describe_timeout(str(error), limit_s)) from None
 
     def record_failure(self, update: HostUpdate, why: str) -> None:
         """Record that an updated host has failed, and stop the roll. Only the first failure counts."""

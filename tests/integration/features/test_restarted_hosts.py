@@ -6,7 +6,7 @@ from gossip.common.presentation.member_text import describe_remaining_traffic
 from gossip.core.views.selection import Policy
 from gossip.core.wire.health_tags import FailingCheck, build_health_failure, parse_health_tags
 from gossip.core.wire.record import add_metadata
-from gossip.ops.deploy.roll_plan import find_blocker, find_exposure, read_members
+from gossip.ops.deploy.roll_plan import find_exposure, read_members
 from tests.integration.features.test_fallback_answers import ONE, TWO, Site
 from tests.integration.server.test_directory import OWN, act
 from tests.support.rows import decode_view
@@ -88,4 +88,4 @@ def test_a_replica_is_not_drained_while_the_only_other_host_is_starting():
     fail_at_start(site, TWO)
     site.world.run_until(41)
     hosts = read_members(decode_view(site.view))
-    assert find_blocker([hosts[str(ONE)], hosts[str(TWO)]], [hosts[str(ONE)]]).endswith("for role=web")
+    assert "over role=web" in find_exposure([hosts[str(ONE)], hosts[str(TWO)]], [hosts[str(ONE)]], Policy())

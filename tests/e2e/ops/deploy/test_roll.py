@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import argparse
 import json
+import os
 import re
+import shlex
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
+from threading import Event
 from unittest.mock import ANY
 
 import pytest
@@ -17,7 +20,7 @@ import pytest
 from gossip.cli.main import main
 from gossip.common.control.members import TemplateMember
 from gossip.common.usage.selector import parse_selector
-from gossip.ops.deploy import member_list
+from gossip.ops.deploy import member_list, roll_input
 from gossip.ops.deploy.roll_options import build_parser, format_command_for, parse_arguments
 from gossip.ops.deploy.roll_plan import (
     find_blocker,
@@ -27,6 +30,7 @@ from gossip.ops.deploy.roll_plan import (
     select_members,
 )
 from tests.support.deploy.ssh_site import SshSite, ssh_site
+from tests.support.polling import wait_until
 from tests.support.processes import GOSSIPD, HeadlessNode, Spawn, environment, free_ports
 from tests.support.rows import decode_view
 from tests.support.terminal.emulator import Terminal
@@ -120,7 +124,7 @@ def test_broken_hosts_come_first_and_a_canary_is_alone() -> None:
     assert [*map(names, plan_batches(group[:2], 2, has_canary=True))] == ["a", "b"]
 
 
-def test_a_starting_member_is_not_taken_for_a_drained_one_in_the_list_of_an_old_node() -> None:
+def test_a_starting_member_is_not_taken_for_a_drained_one_if_its_record_is_full() -> None:
     row = {"name": "", "tags": {}, "state": 0, "status": "ok"}
     starting = {"ill": "drained: starting: waiting for shop", "drained": "starting: waiting for shop"}
     rows = [{**row, "address": "10.0.0.1:5001"}, {**row, **starting, "address": "10.0.0.2:5001"}]
@@ -199,6 +203,8 @@ def test_broken_release_reaches_only_one_host(
     with pytest.raises(SystemExit):
         main([*roll, "--from", "web-9", "--", "true"])
     assert "--from must be one of web-1, web-2 and web-3, found web-9" in capfd.readouterr().err
+    assert main(["call", "undrain", "--socket", webs[2].address]) == 0
+    wait_until(lambda: not ill(webs[0], capfd)["web-3"])
     assert main(["roll", "web-1", "web-9", *roll[2:], "--dry-run", "--", "true"]) == 0
     assert capfd.readouterr().err == "no member matches web-9\n"
     with pytest.raises(SystemExit):
@@ -233,12 +239,54 @@ def test_the_only_host_of_a_role_is_updated_only_by_name_or_by_force(
     assert (tmp_path / "done").exists() == (not refusal)
 
 
-def test_a_script_on_standard_input_causes_a_warning(webs: list[HeadlessNode], tmp_path: Path) -> None:
-    (tmp_path / "script").write_text("true\n")
-    roll = [*GOSSIPD, "roll", "web-1", "--socket", webs[0].address, "--dry-run", "--", "sh"]
-    with (tmp_path / "script").open() as script:
-        done = subprocess.run(roll, stdin=script, capture_output=True, text=True, env=environment(tmp_path))
-    assert "standard input is not passed to the command" in done.stderr
+@pytest.mark.parametrize(
+    ("line", "status"),
+    [
+        ("ROLL -- sh <script", 2),
+        ("cat script | ROLL -- sh -s", 1),
+        ("cat script | ROLL -- 'cat >/dev/null'", 1),
+        ("cat script | ROLL --tty -- sh", 1),
+        ("{ cat started; cat script; } | ROLL -- 'echo >HERE/started; sh'", 1),  # the input comes late
+        ("true | ROLL -- cat", 0),
+        ("while read -r _; do ROLL -- true; done <script | grep -c 'command done' | grep -x 2", 0),
+        ("cat script | while read -r _; do ROLL -- true; done | grep -c 'command done' | grep -x 2", 0),
+    ],
+)
+def test_a_command_never_succeeds_without_its_input(spawn, tmp_path, line, status):
+    node = spawn(HeadlessNode, *free_ports(1), "--name", "web-1")
+    node.wait_event("control_opened")
+    (tmp_path / "script").write_text("true\ntrue\n")
+    os.mkfifo(tmp_path / "started")
+    roll = shlex.join([*GOSSIPD, "roll", "web-1", "--socket", node.address, "--settle-s=0"])
+    line = line.replace("ROLL", roll).replace("HERE", str(tmp_path))
+    done = subprocess.run(line, shell=True, cwd=tmp_path, capture_output=True, env=environment(tmp_path))
+    assert done.returncode == status, done
+    assert (b"standard input is not passed" in done.stdout + done.stderr) == bool(status)
+
+
+def test_a_pipe_that_stays_open_and_silent_is_no_input(monkeypatch):
+    monkeypatch.setattr(roll_input, "_SLOW_WRITER_S", 0)
+    reader, writer = os.pipe()
+    original = os.dup(0)
+    try:
+        os.dup2(reader, 0)
+        watched = roll_input.StandardInput()
+        assert watched.is_open and not watched.wait_for_data(Event())
+    finally:
+        os.dup2(original, 0)
+        for descriptor in (reader, writer, original):
+            os.close(descriptor)
+
+
+def test_a_second_roll_by_name_does_not_empty_the_service(webs, tmp_path, capfd):
+    def roll(name, *words):
+        return main(["roll", name, "--socket", webs[2].address, "--settle-s=0", *words])
+
+    assert roll("web-1", "--", "false") == roll("web-2", "--", "false") == 1  # both stay drained
+    assert roll("web-3", "--", "touch", f"{tmp_path}/done") == 1
+    assert "no other host can take over role=web from web-3" in capfd.readouterr().err
+    assert not (tmp_path / "done").exists()
+    assert roll("web-1", "--", "true") == 0, "a drained host can be repaired"
 
 
 # Hosts behind a real sshd, with a stand-in for sudo that asks for a password.
@@ -314,27 +362,17 @@ def test_invalid_durations_are_refused(option: str, capsys: pytest.CaptureFixtur
 
 
 def test_the_command_for_other_hosts_keeps_the_options_that_apply() -> None:
-    args = parse(["role=web", "--from=a", "--at=ada@a:22", "--tty", "--well-s=90", "--", "a && b"])
+    args = parse(["role=web", "--from=a", "--at=ada@a:22", "--tty", "--health-timeout-s=90", "--", "a && b"])
     expected = "gossipd roll c d --at ada@a:22 --health-timeout-s 90 --tty -- 'a && b'"
     assert format_command_for(args, ["c", "d"]) == expected
-
-
-@pytest.mark.parametrize("option", ["--health-timeout-s", "--hea", "--well-s", "--well", "--w"])
-def test_health_timeout_accepts_both_names_and_their_abbreviations(option: str) -> None:
-    assert parse(["web-1", option, "7", "--", "true"]).health_timeout_s == 7
 
 
 def test_health_timeout_has_a_default_and_a_range(capsys: pytest.CaptureFixture[str]) -> None:
     assert parse(["web-1", "--", "true"]).health_timeout_s == 60
     with pytest.raises(SystemExit, match="2"):
-        parse(["web-1", "--well-s=-1", "--", "true"])
+        parse(["web-1", "--health-timeout-s=-1", "--", "true"])
     assert "--health-timeout-s must be between 0 and 86400 seconds" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("option", ["-h", "--h", "--he", "--hel", "--help"])
-def test_help_and_its_abbreviations_list_both_names(option: str, capsys: pytest.CaptureFixture[str]) -> None:
-    with pytest.raises(SystemExit, match="0"):
-        parse([option])
-    text = capsys.readouterr().out
-    assert "\n  --health-timeout-s S" in text and "\n  --well-s S" in text
-    assert parse(["web-1", "--", "ls", option]).line == f"ls {option}"
+def test_options_after_the_separator_belong_to_the_command() -> None:
+    assert parse(["web-1", "--", "ls", "--help"]).line == "ls --help"

@@ -100,6 +100,15 @@ def test_the_command_does_not_start_if_the_last_other_host_dies_during_the_drain
     update._run_user_command.assert_not_called()
 
 
+def test_a_drain_that_meets_another_rolls_is_undone_at_once(update, node, monkeypatch):
+    node.own["tags"] = {"role": "web"}
+    node.peers = [{**PEER, "tags": {"role": "web"}, "drained": "gossipd roll", "usable": False}]
+    with pytest.raises(DeployError, match="no other host can take over role=web from web-1"):
+        update.update(0)
+    assert node.own["drained"] is None
+    update._pause.assert_not_called()
+
+
 @pytest.mark.parametrize(
     "report", [{"starting": [{"name": "web"}]}, {"failing": [{"name": "web"}]}, {"more_failing": 1}]
 )
