@@ -163,29 +163,6 @@ def test_comments_and_line_endings_are_dropped_without_a_warning(tmp_path):
     assert "edited" not in python(package, "gossipd.py", "--check-config")
 
 
-@pytest.mark.parametrize(("name", "is_refused"), [("my-check.sh", True), ("templates/hosts.j2", False)])
-def test_an_upgrade_removes_no_file_that_the_settings_need(tmp_path, name, is_refused):
-    path = f"opt/gossipd/lib/gossip/shipped/{name}"
-    create(tmp_path / path)
-    check = ("--set", f"checks.app=exec:cat /{path}")
-    done = launch.run([*GOSSIPD, *install_command(tmp_path), *check])
-    assert (done.returncode, "which this upgrade would remove" in done.stderr) == (is_refused, is_refused)
-    assert (tmp_path / path).exists()
-
-
-def test_an_upgrade_keeps_a_directory_that_the_settings_need_and_names_what_it_removes(tmp_path):
-    shipped = "opt/gossipd/lib/gossip/shipped"
-    create(tmp_path / shipped / "hooks.d/10-reload")
-    command = [*GOSSIPD, *install_command(tmp_path)]
-    refused = launch.run([*command, "--set", f"hooks.run=run-parts /{shipped}/hooks.d/"])
-    assert (refused.returncode, "which this upgrade would remove" in refused.stderr) == (1, True)
-    assert f"would remove /{shipped}/hooks.d/10-reload" in launch.run([*command, "--dry-run"]).stdout
-    assert (tmp_path / shipped / "hooks.d/10-reload").exists()
-    assert f"removing /{shipped}/hooks.d/10-reload" in launch.run(command).stdout
-    assert not (tmp_path / shipped / "hooks.d").exists()
-    assert "remov" not in launch.run(command).stdout
-
-
 @pytest.mark.parametrize(
     ("edit", "is_secured"),
     [
@@ -211,12 +188,3 @@ def test_a_node_that_only_the_omitted_edits_secured_does_not_start_open(tmp_path
     secret = tmp_path / "cluster.secret"
     secret.write_text(launch.run([*GOSSIPD, "secret"]).stdout)
     assert check(*public, "--secret", str(secret), "--set", "tls.mode=prefer").returncode == 0
-
-
-def test_install_warns_of_a_debian_package_until_that_is_upgraded(tmp_path):
-    package = tmp_path / "usr/lib/gossipd/lib/python3.11/site-packages/gossip"
-    command = ["gossipd.py", *install_command(tmp_path), "--dry-run"]
-    create(package / "shipped/cluster.secret")
-    assert "older Debian package" in python(ROOT, *command)
-    create(package / "manifest.txt")
-    assert "older Debian package" not in python(ROOT, *command)

@@ -7,7 +7,7 @@ other output is for the user.
 1. The script sends the host's facts (see `HostFacts`).
 2. It serves any number of requests, for `roll`, `inventory` and `secret --rotate`; see `serve_requests`.
 3. For `install` and `uninstall`, `{"program", "size", "is_package"}` names a copy of gossipd on the host, or
-   announces `size` bytes of a tar archive or Debian package. `{"args", "secret"}` then runs that gossipd.
+   announces `size` bytes of a tar archive or Debian package. `{"args", "secret", "listing"}` then runs it.
 
 A Debian package may contain another release of gossipd, so its arguments, `REPORT_VARIABLE` and
 `REPLY_PREFIX` must stay compatible across releases.
@@ -61,6 +61,8 @@ STAGING_DIRS = (
 )  # for the uploaded program
 REPLY_PREFIX = "gossipd-machine "
 REPORT_VARIABLE = "GOSSIPD_REPORTS"  # if set, `gossipd install` reports its outcome in a reply line
+# Has `HostSpec.listing` as JSON. It is not an option, because a package of another release would refuse that.
+LISTING_VARIABLE = "GOSSIPD_LISTING"
 SHUTDOWN_PROPERTY = "PreparingForShutdown"
 # Arguments are passed on stdin: they may contain tokens, and every local user can read a command line.
 LAUNCHER = """import json, runpy, sys
@@ -77,7 +79,7 @@ def send_reply(reply: dict[str, Any]) -> None:
 def read_or_empty(path: str) -> str:
     """Return the text of a file, or "" if it cannot be read as UTF-8."""
     try:
-        with open(path, encoding="utf-8") as file:
+        with open(path, encoding="utf-8-sig") as file:
             return file.read()
     except (OSError, ValueError):
         return ""
@@ -362,9 +364,7 @@ def update_secret(new_secret: str, expected_hash: str) -> dict[str, Any]:
     except ValueError:
         return {"problem": f"cannot read {SETTINGS_FILE}"}
     try:
-        with open(path, "rb") as file:
-            is_utf16 = file.read(2) in (b"\xff\xfe", b"\xfe\xff")  # UTF-16, as PowerShell's `>` writes it
-        with open(path, encoding="utf-16" if is_utf16 else "utf-8-sig") as file:
+        with open(path, encoding="utf-8-sig") as file:
             text = file.read()
         if new_secret and hash_secret(text) != hash_secret(new_secret):
             if hash_secret(text) != expected_hash:
@@ -377,7 +377,7 @@ def update_secret(new_secret: str, expected_hash: str) -> dict[str, Any]:
     except OSError as error:
         return {"problem": f"{path}: {error.strerror}"}
     except ValueError:
-        return {"problem": f"{path} does not contain a valid secret"}
+        return {"problem": f"{path} is not UTF-8 text; save it as UTF-8"}
     lines = re.findall(rf"^\s*({SECRET_PREFIX}\S+)", text, re.M)
     return {
         "secrets": {hash_secret(line): int(line.split("-")[2]) for line in lines},
@@ -492,8 +492,9 @@ def run_gossipd(work_dir: str, header: dict[str, Any]) -> int:
         program = install_package(f"{work_dir}/gossipd.deb")
         send_reply({"has_new_package": True})
     launcher_input = json.dumps([program, f"{program}/gossipd.py", *invocation["args"]]).encode()
-    send_reply({"has_begun": True})  # older releases do not report whether they changed anything
+    send_reply({"has_begun": True})  # in case the program crashes before it reports this itself
     os.environ[REPORT_VARIABLE] = "yes"
+    os.environ[LISTING_VARIABLE] = json.dumps(invocation["listing"])
     command = [sys.executable, "-I", "-c", LAUNCHER]
     return subprocess.run(command, input=launcher_input, stderr=subprocess.STDOUT).returncode
 

@@ -1,4 +1,4 @@
-"""Parallel ssh sessions, shared by `install`, `roll`, `secret --replace` and `inventory`.
+"""Parallel ssh sessions, shared by `install`, `roll`, `secret --rotate` and `inventory`.
 
 Worker threads do the work on each host. Each host has one line of output: its progress (at a terminal only),
 then its result. Prompts from `ssh` and `sudo` are forwarded to the main thread, which shows one at a time.

@@ -8,8 +8,9 @@ Each line has an ssh destination, optionally followed by the node's name, tags a
 from __future__ import annotations
 
 import argparse
+import os
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import pairwise
 from typing import Final, NamedTuple
@@ -20,7 +21,8 @@ from gossip.common.usage.arguments import print_warnings
 from gossip.common.util.formatting import abbreviate
 from gossip.common.util.text_file import SETTINGS_MAX, UnreadableError, read_text
 from gossip.common.util.typos import find_quote_typo
-from gossip.core.text import normalize_text
+from gossip.core.settings import OPEN_TABLES
+from gossip.core.text import normalize_text, split_key_value
 from gossip.ops.deploy.host_lint import find_word_warning
 from gossip.ops.deploy.host_words import SECTIONS, Word, is_setting, split_line
 
@@ -31,10 +33,14 @@ _NO_HEADERS: Final = "section headers do not work here; write SECTION.KEY=VALUE 
 
 
 class HostSpec(NamedTuple):
-    """An ssh destination, and the extra `gossipd install` arguments for that host alone."""
+    """An ssh destination, and the extra `gossipd install` arguments for that host alone.
+
+    `listing` has the name of the machines file, and then the keys of the line's tags, checks and services.
+    """
 
     destination: str
     args: tuple[str, ...] = ()
+    listing: tuple[str, ...] = ()
 
 
 def hosts_from_args(args: argparse.Namespace) -> list[HostSpec]:
@@ -63,13 +69,26 @@ def _read_host_list(file: str) -> list[HostSpec]:
         hosts = parse_host_list(read_text(file, SETTINGS_MAX).splitlines(), warn)
         if not hosts:  # an empty list would mean the local host
             raise ValueError("the file lists no hosts")
-        return hosts
+        # A bare destination only selects its host, as for an upgrade, so it must not remove anything.
+        name = os.path.basename(file)
+        return [
+            each._replace(listing=(name, *_list_entry_keys(each))) if each.args else each for each in hosts
+        ]
     except (UnreadableError, ValueError) as error:
         raise ConfigError(f"{abbreviate(file)}: {error}") from None
     finally:  # a warning may explain the error, as for a list that goes on in the next line
         for warning, numbers in numbers_by_warning.items():
             noun = "lines" if numbers[1:] else "line"
             print_warnings([f"{abbreviate(file)}: {noun} {', '.join(numbers)}: {warning}"])
+
+
+def _list_entry_keys(host: HostSpec) -> Iterator[str]:
+    """Yield the keys of the tags, checks and services that a host's line sets."""
+    for option, word in zip(host.args[::2], host.args[1::2], strict=True):
+        if option == "--tag" and (pair := split_key_value(word)):
+            yield f"tags.{pair[0]}"
+        elif option == "--set" and (key := parse_setting(word)[0]).partition(".")[0] in OPEN_TABLES:
+            yield key
 
 
 def parse_host_list(

@@ -10,10 +10,9 @@ import argparse
 import json
 import os
 import re
-import shlex
 import tempfile
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing, nullcontext, suppress
 from functools import partial
 from pathlib import Path
@@ -26,12 +25,10 @@ from gossip.common.util.formatting import abbreviate
 from gossip.common.util.manifest import describe_omitted_modules
 from gossip.common.util.paths import expand_path
 from gossip.common.util.terminal import print_error, print_lines, print_note
-from gossip.core.text import printable
 from gossip.core.wire.address import DEFAULT_PORT, Address, normalize_ip_port, parse_port, try_parse_address
 from gossip.ops.deploy import DeployError, local_install
 from gossip.ops.deploy.bootstrap import REPLY_PREFIX, REPORT_VARIABLE
 from gossip.ops.deploy.fleet import WORKERS_MAX, Fleet
-from gossip.ops.deploy.former_copies import OLD_PACKAGE_WARNING
 from gossip.ops.deploy.host_list import HostSpec, hosts_from_args
 from gossip.ops.deploy.layout import COPY_DIR
 from gossip.ops.deploy.program_files import build_archive, program_fingerprint
@@ -144,12 +141,7 @@ def _run_locally(
         return _FAILED
     finally:
         if REPORT_VARIABLE in os.environ:
-            fields = {
-                "has_begun": target.has_begun,
-                "has_old_package": target.has_old_package,
-                "unlisted": target.unlisted_keys,
-                "end": outcome,
-            }
+            fields = {"has_begun": target.has_begun, "end": outcome}
             print_lines([REPLY_PREFIX + json.dumps(fields)])
     return _DONE
 
@@ -207,14 +199,7 @@ def _install_remotely(hosts: Sequence[HostSpec], args: argparse.Namespace, optio
     phase = both
     given = (*args.set, *(arg for host in hosts for arg in host.args))
     may_secure = bool(secret) and args.root == "/" and not any(arg.startswith("tls.mode") for arg in given)
-    listed = {
-        host.destination
-        for host in hosts
-        if args.machines and (host.args or host.destination not in args.host)
-    }
-    installer = RemoteInstaller(
-        hosts, build_args, choose_credential, package, is_dry_run=args.dry_run, listed=listed
-    )
+    installer = RemoteInstaller(hosts, build_args, choose_credential, package, is_dry_run=args.dry_run)
     failed = installer.run()
     if may_secure and installer.has_unsecured_node and not (failed or args.dry_run):
         print_lines(["All running nodes have the secret but still accept plain text. Now requiring TLS:"])
@@ -233,8 +218,7 @@ class RemoteInstaller:
     `build_args` returns a host's command line from its spec, its facts and seed addresses.
     `choose_credential` returns the secret or pass for a host, and `package` is a Debian package to install
     instead of this program. A dry run prints each host's whole output, and a real run only its result,
-    followed by the warnings of all hosts. For the destinations that a machines file has `listed`, a note
-    names what the host keeps although its line lacks it.
+    followed by the warnings of all hosts.
     """
 
     def __init__(
@@ -245,7 +229,6 @@ class RemoteInstaller:
         package: Path | None = None,
         *,
         is_dry_run: bool = False,
-        listed: Collection[str] = (),
     ) -> None:
         self._hosts = hosts
         self._build_args = build_args
@@ -259,8 +242,7 @@ class RemoteInstaller:
         self._facts: dict[str, HostFacts] = {}
         self._failed: set[str] = set()
         self._first_connected_at = 0.0
-        self._listed = listed
-        self._notices: dict[str, list[str]] = {}  # warnings and notes, by destination
+        self._notices: dict[str, list[str]] = {}  # warnings, by destination
         self._printed_notices: set[tuple[str, str]] = set()  # securing a cluster takes two runs
 
     @property
@@ -302,7 +284,7 @@ class RemoteInstaller:
             self._may_be_unfinished.discard(host.destination)
 
     def _print_notices(self) -> None:
-        """Print each new warning or note once, with its hosts. Standard output keeps one result per host."""
+        """Print each new warning once, with its hosts. Standard output keeps one result per host."""
         hosts_by_notice: dict[str, list[str]] = {}
         for host in self._hosts:
             for notice in self._notices.get(host.destination, ()):
@@ -337,13 +319,7 @@ class RemoteInstaller:
                 self._provide_program(
                     remote, archive_dir, partial(self._fleet.board.update, host.destination)
                 )
-                try:
-                    self._run_on_host(host, remote, credential.text, on_output)
-                finally:
-                    if host.destination in self._listed:
-                        notices.extend(map(_describe_unlisted, remote.report.get("unlisted", ())))
-                if remote.report.get("has_old_package"):
-                    notes.append(OLD_PACKAGE_WARNING)
+                self._run_on_host(host, remote, credential.text, on_output)
                 notes.extend(filter(None, [credential.note]))
                 if outcome := _OUTCOME_TEXTS.get(remote.report.get("end", "")):
                     output.append(outcome)
@@ -408,7 +384,7 @@ class RemoteInstaller:
                     "to go on regardless, leave that host out"
                 )
             try:
-                remote.run_program(args, secret, on_output)
+                remote.run_program(args, secret, on_output, host.listing)
             except DeployError as error:
                 if is_running and remote.report.get("has_begun"):  # it failed after making changes
                     self._broken_host = host.destination
@@ -441,14 +417,6 @@ class RemoteInstaller:
         candidates = [self._facts[other] for other in connected if other not in {destination, *self._failed}]
         candidates.sort(key=lambda facts: not facts.is_running)
         return [_node_address(facts) for facts in candidates[:_SEEDS_MAX]]
-
-
-def _describe_unlisted(key: str) -> str:
-    """Return the note for a tag, check or service that a host has, but its line lacks."""
-    removal = shlex.quote(f"{key}=")
-    return printable(
-        f"note: {key} is not in the machines file, but stays; to remove it, add {removal} to the host's line"
-    )
 
 
 def _node_address(facts: HostFacts) -> str:

@@ -9,6 +9,7 @@ USER: Final = "gossipd"
 CONFIG_DIR: Final = "/etc/gossipd"
 SETTINGS_FILE: Final = f"{CONFIG_DIR}/gossipd.toml"
 SECRET_FILE: Final = f"{CONFIG_DIR}/cluster.secret"
+LISTED_FILE: Final = f"{CONFIG_DIR}/machines.json"  # which machines file has set each tag, check and service
 DATA_DIR: Final = "/var/lib/gossipd"
 LOG_DIR: Final = "/var/log/gossipd"
 SERVICE_DIRS: Final = (LOG_DIR, "/run/gossipd")  # systemd creates them at the start
@@ -30,9 +31,6 @@ SHADOWING_PATHS: Final = (
 # What `uninstall` removes, in this order, and what `--purge` removes in addition.
 UNINSTALL_PATHS: Final = (ENABLE_LINK, *SHADOWING_PATHS, WATCHED_CHECKS_FILE)
 PURGE_PATHS: Final = (DROP_IN_DIR, CONFIG_DIR, DATA_DIR, LOG_DIR, USER)
-# A manual installation, as the first release's manual described it.
-MANUAL_INSTALL_DIR: Final = "/opt/gossipd"
-MANUAL_INSTALL_GLOBS: Final = ("gossip", "config", "docs", "gossipd.py", "requirements*.txt", ".venv")
 
 
 class Resource(NamedTuple):

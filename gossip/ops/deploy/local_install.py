@@ -28,13 +28,12 @@ from gossip.common.util.program import (
     render_systemd_unit,
 )
 from gossip.common.util.terminal import print_lines
-from gossip.core.settings import CheckSettings, Settings
+from gossip.core.settings import CheckSettings
 from gossip.core.text import printable
-from gossip.ops.deploy import DeployError, former_copies, layout, restart_checks, systemd_unit
-from gossip.ops.deploy.bootstrap import REPORT_VARIABLE
+from gossip.ops.deploy import DeployError, layout, restart_checks, systemd_unit
 from gossip.ops.deploy.install_checks import check_installation
 from gossip.ops.deploy.layout import COPY_DIR
-from gossip.ops.deploy.program_files import dependency_files, program_fingerprint
+from gossip.ops.deploy.program_files import VERSION_FILE, dependency_files, program_fingerprint
 from gossip.ops.deploy.secret_passes import credential_for_local_host
 from gossip.ops.deploy.settings_file import (
     TLS_MODE_BY_PHASE,
@@ -52,7 +51,7 @@ ALONE = "alone"
 NO_SYSTEMD = "no systemd"
 REMOVED = "removed"
 PACKAGE_STAYS = "package stays"
-WARNING_PREFIX: Final = "warning: "  # marks a line for that caller, also in the packages of older releases
+WARNING_PREFIX: Final = "warning: "  # marks a line for that caller, which may be another release
 _OPEN_REFUSAL: Final = (  # without backquotes, which would name the temporary copy on a remote host
     "anyone who can reach this node could join; add --secret cluster.secret (for a new cluster, first run: "
     "gossipd secret > cluster.secret), or add --set tls.mode=off for an open cluster"
@@ -88,7 +87,6 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     if plan.is_open and not (plan.has_chosen_mode or target.exists(layout.DATA_DIR)):
         raise ConfigError(_OPEN_REFUSAL)
     settings = plan.settings
-    target.unlisted_keys = plan.unlisted_keys
     location = choose_location(target)
     if location.is_copy:
         print_lines(describe_omitted_modules())
@@ -103,12 +101,10 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
         wanted += layout.program_resources(
             program_fingerprint() if location.is_copy else "", location.launcher_text(), location.unit_text()
         )
-        if not location.is_copy and former_copies.has_unused_copy(target):
+        if not location.is_copy and _has_unused_copy(target):
             obsolete = [COPY_DIR]
     todo = [resource for resource in wanted if not target.is_up_to_date(resource)]
     changed = {*obsolete, *(resource.path for resource in todo)}
-    if COPY_DIR in changed:
-        _review_old_copy(args, settings, target, gets_new_copy=location.is_copy)
     has_systemd = target.is_live_system and systemd_unit.has_systemd()
     target.has_begun = not args.dry_run
     if has_systemd:
@@ -126,11 +122,10 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
             _print_line(f"{'created' if is_new else 'changed'} {_describe_path(resource.path)}")
         if args.dry_run and resource.path == layout.SETTINGS_FILE:
             print_lines(f"    {line}" for line in plan.changes)
+    if plan.listed_record and not args.dry_run:  # only now, or an interrupted run would forget a removal
+        target.apply(layout.Resource("file", layout.LISTED_FILE, plan.listed_record))
     if not (args.dry_run or location.is_copy):  # the service user cannot write bytecode there
         compileall.compile_dir(location.directory / "gossip", quiet=2)
-    target.has_old_package = former_copies.has_old_package(target)
-    if target.has_old_package and REPORT_VARIABLE not in os.environ:  # over ssh, the caller prints it
-        _print_line(former_copies.OLD_PACKAGE_WARNING)
     _warn_about_settings(plan, is_being_secured=bool(args.close))
     if not has_systemd:
         return _print_manual_start(location, args) if target.is_live_system else ""
@@ -240,13 +235,9 @@ def _remove(paths: Iterable[str], args: argparse.Namespace, target: InstallTarge
         _print_line(f"{'would remove' if args.dry_run else 'removed'} {_describe_path(path)}")
 
 
-def _review_old_copy(
-    args: argparse.Namespace, settings: Settings, target: InstallTarget, *, gets_new_copy: bool
-) -> None:
-    """Name the operator's files that go with the old copy. Raise DeployError if the settings need one."""
-    former_copies.require_no_needed_file(settings, target, gets_new_copy=gets_new_copy)
-    for path in former_copies.list_added_files(target):
-        _print_line(f"{'would remove' if args.dry_run else 'removing'} {printable(path)}")
+def _has_unused_copy(target: InstallTarget) -> bool:
+    """Return whether the target has a copy other than the running program, even if /opt is a symlink."""
+    return target.exists(f"{COPY_DIR}/{VERSION_FILE}") and not target.locate(COPY_DIR).samefile(ROOT)
 
 
 def _describe_path(path: str) -> str:
@@ -260,7 +251,7 @@ def uninstall(args: argparse.Namespace, target: InstallTarget) -> str:
     Returns REMOVED or PACKAGE_STAYS, or "" for a dry run or if nothing is installed. Raises DeployError.
     """
     parts = (*layout.UNINSTALL_PATHS, *(layout.PURGE_PATHS if args.purge else ()))
-    found = [*_manually_copied_paths(target), *filter(target.exists, parts)]
+    found = [*filter(target.exists, parts)]
     if not found:
         _print_line("gossipd is not installed")
         return ""
@@ -283,18 +274,6 @@ def uninstall(args: argparse.Namespace, target: InstallTarget) -> str:
     if args.dry_run:
         return ""
     return PACKAGE_STAYS if has_package else REMOVED
-
-
-def _manually_copied_paths(target: InstallTarget) -> list[str]:
-    """Return the paths of a manual installation in /opt/gossipd, unless it is a clone or this program."""
-    directory = target.locate(layout.MANUAL_INSTALL_DIR)
-    if directory == ROOT or (directory / ".git").exists() or not (directory / "gossipd.py").exists():
-        return []
-    return [
-        f"{layout.MANUAL_INSTALL_DIR}/{path.name}"
-        for name in layout.MANUAL_INSTALL_GLOBS
-        for path in directory.glob(name)
-    ]
 
 
 # Choosing the copy of gossipd that the service runs.

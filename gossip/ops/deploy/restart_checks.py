@@ -18,7 +18,7 @@ from gossip.common.control.client import ControlClient, run_json_command
 from gossip.common.control.rows import read_view
 from gossip.common.control.sockets import SERVICE_SOCKET, SocketError, connect
 from gossip.core.settings import CheckSettings, Settings, resolve_checks
-from gossip.core.wire.health_tags import OTHER_CHECKS, resolve_scope
+from gossip.core.wire.health_tags import resolve_scope
 from gossip.ops.deploy import DeployError, layout
 from gossip.ops.deploy.target import InstallTarget
 
@@ -74,10 +74,7 @@ def list_checks_to_watch(settings: Settings) -> dict[str, CheckSettings]:
             status = run_json_command(node, "status --json")
     except SocketError:
         return {}
-    # A node up to 0.14.0 has no `check_results`, and its record may have no room for the names.
     not_passing = {check.name: check.affects for check in (*own.failing, *own.starting)}
-    if "check_results" not in status and (own.more_failing or not_passing.keys() & {"", OTHER_CHECKS}):
-        return {}
     watched = {}
     for name, check in checks.items():
         scope = resolve_scope(check.affects, [*own.tags.items(), *settings.tags.items()])

@@ -7,7 +7,6 @@
 from __future__ import annotations
 
 import os
-import re
 import stat
 import sys
 from collections.abc import Sequence
@@ -55,7 +54,6 @@ def secret(argv: Sequence[str]) -> int:
     )
     add = parser.add_argument
     add("--rotate", metavar="FILE", help="rotate the secret in FILE and on the given hosts, over SSH")
-    add("--replace", dest="rotate", metavar="FILE", help="older name of --rotate")
     add("host", nargs="*", metavar="HOST", help="SSH destination of a host that runs a node")
     add("--machines", metavar="FILE", help="file with one host per line, as for `install`")
     add("--without", metavar="HOST", action="append", default=[], help="lock this host out; repeatable")
@@ -64,8 +62,7 @@ def secret(argv: Sequence[str]) -> int:
         metavar="FILE",
         help="take the next of three rotation steps by hand; then copy FILE to all nodes and `reload` them",
     )
-    # `--r` abbreviated `--replace` before `--rotate` made it ambiguous.
-    args = parser.parse_args([re.sub(r"^--r(?==|$)", "--rotate", word) for word in argv])
+    args = parser.parse_args(argv)
     if args.rotate:
         if args.next:
             parser.error("--rotate and --next cannot be used together")

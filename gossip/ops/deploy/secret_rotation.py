@@ -111,8 +111,6 @@ class _RotationHost:
             issued.verify(host_pass.addresses, host_pass.binding)
             self._pass = host_pass  # later replies cannot change it
         if status := self._status():
-            if "secrets" not in status:
-                raise DeployError("gossipd on this host is too old; upgrade it with `gossipd install`")
             self.address = status["address"]
 
     def is_at_step(self, secrets: Sequence[Secret]) -> bool:

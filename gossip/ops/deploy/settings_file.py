@@ -11,7 +11,7 @@ import json
 import os
 import re
 import socket
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
@@ -38,11 +38,12 @@ from gossip.common.util.formatting import abbreviate
 from gossip.common.util.manifest import ORIGINALS_DIR
 from gossip.common.util.text_file import SECRET_MAX, SETTINGS_MAX, UnreadableError, read_text
 from gossip.common.util.toml_file import parse_toml
-from gossip.core.settings import OPEN_TABLES, Settings
-from gossip.core.text import split_key_value
+from gossip.core.settings import Settings
+from gossip.core.text import printable, split_key_value
 from gossip.ops.deploy import DeployError, layout, systemd_unit
 from gossip.ops.deploy.bootstrap import TRANSITION_COMMENT
 from gossip.ops.deploy.credential_verdict import Seeds
+from gossip.ops.deploy.listed_entries import track_listed_entries
 from gossip.ops.deploy.secret_passes import accepted_secrets, read_binding
 from gossip.ops.deploy.target import InstallTarget
 
@@ -70,10 +71,10 @@ class PlannedSettings(NamedTuple):
     changed_keys: list[str]
     unknown_keys: set[str]  # their values are not known until the service starts
     seeds: Seeds
-    unlisted_keys: list[str]  # the tags, checks and services in the file that no argument names
+    listed_record: str | None  # the new text of `layout.LISTED_FILE`, if that changes
     is_open: bool  # any host could join, and the command line does not ask for that
     has_chosen_mode: bool  # the file sets `tls.mode`, and not just as a copy of the defaults
-    warnings: list[str]  # about variables that the service may lack
+    warnings: list[str]  # about variables that the service may lack, and entries that are removed
 
 
 def prepare_settings(
@@ -98,7 +99,9 @@ def prepare_settings(
         before = _parse_flat(text)
         initial = _initial_values(args, target, has_name=bool(binding.name)) if is_new else {}
         given = _values_from_args(args, before)
-        text = set_toml_values(text, {**initial, **given})
+        listed = track_listed_entries(target, given)
+        removed = {key: "" for key in listed.deleted if before.get(key, "") != ""}
+        text = set_toml_values(text, {**initial, **removed, **given})
         if has_explicit_mode:  # the comment marks only a temporary `tls.mode`
             text = re.sub(f" *{re.escape(TRANSITION_COMMENT)}", "", text)
         if TLS_MODE_BY_PHASE.get(args.close) == "prefer":
@@ -108,6 +111,7 @@ def prepare_settings(
     after = _parse_flat(text)
     environment = systemd_unit.read_service_environment(target, may_reload=not args.dry_run)
     warnings = _check_variables(after, environment)
+    warnings += [f"removing {printable(key)}, which is no longer in the machines file" for key in removed]
     settings, unknown_keys = _load_known_values(after, environment or os.environ, target)
     conflict = binding.explain_conflict(settings.node.name, settings.tags)
     if conflict and settings.tls.secret and not settings.tls.cert:
@@ -118,18 +122,15 @@ def prepare_settings(
         example = f"--listen {detect_own_ip()}:5001"  # deb/postinst recognises this refusal by its start
         raise ConfigError(f"expected {example}, or another address at which peers can reach this host")
     changed = [key for key, value in after.items() if value != before.get(key)]
-    seeds = Seeds.UNNAMED
-    if args.join or ("node.join" in changed and settings.node.join):
-        # A cluster's first host has no seeds. Naming itself, as the command for all hosts does, is no move.
-        former = before.get("node.join") or [str(advertised_address(settings))]
-        seeds = _compare_seeds(settings.node.join, former)
-    was_unsecured = not _uses_tls(before)
-    is_other_cluster = seeds is Seeds.UNNAMED and is_foreign_secret(
-        read_secret_text(args.secret), read_installed_credential(target) if args.secret else None
-    )
-    could_lose_peers = (was_unsecured and not has_explicit_mode) or is_other_cluster
-    if target.is_live_system and args.secret and could_lose_peers:
-        systemd_unit.require_no_live_peers(was_unsecured=was_unsecured)
+    names_seeds = args.join or ("node.join" in changed and settings.node.join)
+    seeds = _compare_seeds(settings, before.get("node.join")) if names_seeds else Seeds.UNNAMED
+    if target.is_live_system and args.secret:
+        was_unsecured = not _uses_tls(before)
+        is_other_cluster = seeds is Seeds.UNNAMED and is_foreign_secret(
+            read_secret_text(args.secret), read_installed_credential(target)
+        )
+        if (was_unsecured and not has_explicit_mode) or is_other_cluster:
+            systemd_unit.require_no_live_peers(was_unsecured=was_unsecured)
     changes = [format_assignment(key, after[key]) for key in changed]
     if args.dry_run and target.is_live_system and not after.get("node.listen"):
         address = advertised_address(settings)
@@ -141,7 +142,7 @@ def prepare_settings(
         changed_keys=changed,
         unknown_keys=unknown_keys,
         seeds=seeds,
-        unlisted_keys=_find_unlisted(after, given),
+        listed_record=listed.record,
         is_open=not has_explicit_mode and _is_open(after, settings, unknown_keys),
         has_chosen_mode="tls.mode" in after and not _COPIED_MODE.search(text),
         warnings=warnings,
@@ -218,16 +219,12 @@ def _is_open(values: Mapping[str, object], settings: Settings, unknown: Collecti
     return "node.listen" in unknown or not advertised_address(settings).is_loopback
 
 
-def _find_unlisted(values: Mapping[str, object], given: Mapping[str, object]) -> list[str]:
-    """Return the keys of the tags, checks and services that are neither `given` nor already removed."""
-    entries = (key for key in values if key.partition(".")[0] in OPEN_TABLES)
-    return [key for key in entries if key not in given and values[key] != ""]
-
-
-def _compare_seeds(named: Sequence[str], former: object) -> Seeds:
+def _compare_seeds(settings: Settings, former: object) -> Seeds:
     """Compare the seeds of the command line with `former`, the unvalidated `node.join` of the file."""
+    # A cluster's first host has no seeds. Naming itself, as the command for all hosts does, is no move.
+    former = former or [str(advertised_address(settings))]
     with suppress(ConfigError):
-        if {*named}.isdisjoint(validate_setting("node.join", former)):
+        if {*settings.node.join}.isdisjoint(validate_setting("node.join", former)):
             return Seeds.NEW
     return Seeds.REPEATED
 
@@ -303,13 +300,13 @@ def read_installed_credential(target: InstallTarget) -> str | None:
 
     The first file in its `tls.secret` is preferred to the default one. Raises DeployError.
     """
-    settings = _try_parse(target.read_file(layout.SETTINGS_FILE) or "") or {}
+    settings = _try_parse((target.read_file(layout.SETTINGS_FILE) or "").removeprefix("\ufeff")) or {}
     configured = settings.get("tls", {}).get("secret") or []
     for name in [*([configured] if isinstance(configured, str) else configured)[:1], layout.SECRET_FILE]:
         path = os.path.join(layout.CONFIG_DIR, os.path.expanduser(str(name)))
         if target.read_file(path) is not None:
             with suppress(UnreadableError):
-                return read_text(target.locate(path), SECRET_MAX)  # in any encoding that a node accepts
+                return read_text(target.locate(path), SECRET_MAX)  # as a node reads it
     return None
 
 

@@ -387,12 +387,15 @@ class BootstrapSession(SshSession):
             while chunk := file.read(1 << 16):
                 self._send(chunk)
 
-    def run_program(self, args: Sequence[str], secret: str, on_output: Callable[[str], None]) -> None:
+    def run_program(
+        self, args: Sequence[str], secret: str, on_output: Callable[[str], None], listing: Sequence[str] = ()
+    ) -> None:
         """Run the selected gossipd with `args`, plus `--secret` if the text `secret` is not empty.
 
-        `on_output` receives each line that it prints. Raises DeployError if it fails.
+        `on_output` receives each line that it prints. `listing` is `HostSpec.listing`.
+        Raises DeployError if the program fails.
         """
-        self._send_json(args=args, secret=secret)
+        self._send_json(args=args, secret=secret, listing=listing)
         for line in self._read_lines():
             if line.startswith(REPLY_PREFIX):
                 self.report |= json.loads(line.removeprefix(REPLY_PREFIX))

@@ -20,7 +20,7 @@ from gossip.common.util.manifest import copy_files, list_installed_files
 from gossip.common.util.text_file import SETTINGS_MAX, read_verbatim
 from gossip.core.text import printable
 from gossip.ops.deploy import DeployError
-from gossip.ops.deploy.layout import MANUAL_INSTALL_DIR, USER, Resource
+from gossip.ops.deploy.layout import COPY_DIR, USER, Resource
 from gossip.ops.deploy.program_files import VERSION_FILE, dependency_files
 
 _NO_LOGIN: Final = "/usr/sbin/nologin"
@@ -39,8 +39,6 @@ class InstallTarget:
         self.is_live_system = self.root == Path("/")
         self.is_superuser = os.geteuid() == 0
         self.has_begun = False  # set by the caller before the first change
-        self.has_old_package = False  # set by `install`, for its report
-        self.unlisted_keys: list[str] = []  # likewise; see `PlannedSettings`
 
     def locate(self, path: str) -> Path:
         """Map an absolute path of the installation to its location under `root`."""
@@ -210,7 +208,7 @@ class InstallTarget:
             if directory.exists():
                 directory.rename(Path(private) / "old")
             new.rename(directory)
-        # An older release may have made it accessible only to root.
+        # The directory may exist already, with a clone that only root can enter.
         directory.parent.chmod(_DEFAULT_MODES["directory"])
 
     def remove(self, path: str) -> None:
@@ -225,9 +223,9 @@ class InstallTarget:
                 shutil.rmtree(self.locate(path))
             else:
                 self.locate(path).unlink()
-            if path.startswith(f"{MANUAL_INSTALL_DIR}/"):
+            if path == COPY_DIR:
                 with suppress(OSError):  # not empty
-                    self.locate(MANUAL_INSTALL_DIR).rmdir()
+                    self.locate(COPY_DIR).parent.rmdir()
         except OSError as error:
             if error.errno != errno.EBUSY:  # EBUSY is a mount point, which is now empty
                 raise DeployError(describe_file_error(path, error)) from None

@@ -1,4 +1,4 @@
-"""The warnings and notes of `install` over SSH. Each host is a directory that gets only a settings file."""
+"""The warnings and removals of `install` over SSH. Each host is a directory with only the settings."""
 
 import io
 import json
@@ -13,7 +13,7 @@ from gossip.cli.main import main
 from gossip.common.config.loader import load_settings
 from gossip.common.config.secret_file import format_secrets, generate_secret
 from gossip.ops.deploy import DeployError, install_command, layout
-from gossip.ops.deploy.bootstrap import REPLY_PREFIX, REPORT_VARIABLE
+from gossip.ops.deploy.bootstrap import LISTING_VARIABLE, REPLY_PREFIX, REPORT_VARIABLE
 from gossip.ops.deploy.fleet import Fleet
 from gossip.ops.deploy.secret_passes import HostCredential
 from gossip.ops.deploy.target import InstallTarget
@@ -24,12 +24,13 @@ def install(tmp_path, monkeypatch, capsys):
     """A function that installs a machines file, and returns the lines on standard error."""
 
     def write_settings(target, resource):
-        if resource.path == layout.SETTINGS_FILE:
+        if resource.path in (layout.SETTINGS_FILE, layout.LISTED_FILE):
             target.locate(layout.CONFIG_DIR).mkdir(parents=True, exist_ok=True)
             target.locate(resource.path).write_text(resource.content)
 
     def connect(fleet, name, destination):
-        def run_program(args, secret, on_output):
+        def run_program(args, secret, on_output, listing):
+            monkeypatch.setenv(LISTING_VARIABLE, json.dumps(listing))
             with redirect_stdout(io.StringIO()) as output:
                 assert main([*(arg for arg in args if "--close" not in arg), f"--root={root}"]) == 0
             *lines, reply = output.getvalue().splitlines()
@@ -46,9 +47,9 @@ def install(tmp_path, monkeypatch, capsys):
         remote = Mock(run_program=run_program, facts=facts)
         return remote
 
-    def run(text, *options, status=0):
-        (tmp_path / "machines").write_text(text)
-        assert main(["install", "--machines", str(tmp_path / "machines"), *options]) == status
+    def run(text, *options, status=0, file="machines"):
+        (tmp_path / file).write_text(text)
+        assert main(["install", "--machines", str(tmp_path / file), *options]) == status
         return capsys.readouterr().err.splitlines()
 
     monkeypatch.setenv(REPORT_VARIABLE, "yes")
@@ -73,18 +74,24 @@ def test_the_second_phase_of_securing_repeats_no_warning(install, tmp_path):
     assert str(install("a role=web,", "--secret", str(tmp_path / "secret"))).count("tags.role") == 1
 
 
-def test_what_a_line_no_longer_has_is_named_and_can_be_removed_as_advised(install, tmp_path):
+def test_what_is_deleted_from_a_line_is_removed_from_its_host(install, tmp_path):
     file = tmp_path / "a" / layout.SETTINGS_FILE[1:]
     line = "a role=web gossip.allow=192.0.2.0/24"
     deleted = '"my tag=1" checks.a=exec:a checks.b.run=exec:b services.s.tags=role=web'
     assert install(f"{line} {deleted}", "--tag=zone=eu") == []
     before = file.read_text()
-    notes = install(line, "--tag=zone=eu")
-    assert len(notes) == 4 and file.read_text() == before
-    assert install(line, "--tag=zone=eu", "--dry-run") == notes
-    assert install("b gossip.allow=192.0.2.0/24", "a") == [], "a host without a line"
-    removals = re.findall(r"add (.*) to the host's line \(on a\)", "\n".join(notes))
-    assert install(" ".join([line, *removals]), "--tag=zone=eu") == []
-    assert install(line, "--tag=zone=eu") == []
+    assert install(line, "--dry-run") == install("b gossip.allow=192.0.2.0/24", "a") == install("a") == []
+    assert install(line, file="other") == []
+    assert file.read_text() == before
+    notices = install(line)
+    assert len(notices) == 4
+    assert "warning: removing checks.a, which is no longer in the machines file (on a)" in notices
+    assert install(line) == []
     settings = load_settings(file)
     assert (settings.tags, settings.checks, settings.services) == ({"role": "web", "zone": "eu"}, {}, {})
+
+
+def test_an_entry_that_an_option_has_set_since_is_not_removed(install, tmp_path):
+    line = "a gossip.allow=192.0.2.0/24"
+    assert install(f"{line} zone=eu") == install(line, "--tag=zone=us") == install(line) == []
+    assert load_settings(tmp_path / "a" / layout.SETTINGS_FILE[1:]).tags == {"zone": "us"}

@@ -254,7 +254,7 @@ def test_host_with_a_pass_gets_a_new_pass_instead_of_the_secret(
     run(machine, f"install --listen 10.0.0.7:5001 --set tls.secret={layout.CONFIG_DIR}/{name}", capfd)
     installed = machine / layout.SECRET_FILE[1:]
     installed.unlink(missing_ok=True)
-    installed.with_name(name).write_text(issue_pass(["10.0.0.7", "web-7"], [old]), "utf-16")
+    installed.with_name(name).write_text(issue_pass(["10.0.0.7", "web-7"], [old]), "utf-8-sig")
     assert "gets a new pass for 10.0.0.7, web-7" in run(machine, f"install --secret {file}", capfd)[0]
     assert HostPass.parse(installed.read_text()).is_signed_with([new])
     (line,) = run(machine, f"install --secret {file}", capfd)
@@ -342,14 +342,10 @@ def test_the_copy_runs_without_any_other_package(machine: Path, tmp_path: Path) 
 
 
 def test_uninstall_keeps_the_data_unless_purging(machine: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    by_hand = machine / "opt/gossipd"  # as the first release's manual said
-    (by_hand / "config").mkdir()
-    for name in ("gossipd.py", "requirements-dns.txt", "of-somebody.sh"):
-        (by_hand / name).touch()
     removed = run(machine, "uninstall", capfd)
     assert "removed /opt/gossipd/lib" in removed and removed[-1].startswith("kept /etc/gossipd and /var/lib")
     assert (machine / layout.SECRET_FILE[1:]).exists()
-    assert [path.name for path in by_hand.iterdir()] == ["of-somebody.sh"]
+    assert not (machine / "opt/gossipd").exists()
     assert "removed /etc/gossipd" in run(machine, "uninstall --purge", capfd)
     assert run(machine, "uninstall", capfd) == ["gossipd is not installed"]
 
@@ -433,3 +429,16 @@ def test_hosts_get_the_program_and_seeds_although_one_is_down(
     assert main(["install", "--dry-run", "off"]) == 1
     advice = "1 of 1 failed: fix the errors above, then run the same command again"
     assert capfd.readouterr().out.splitlines()[-1] == advice
+
+
+def test_a_hosts_line_reaches_the_program_on_that_host(machine, tmp_path, monkeypatch, capfd):
+    for name, text in {"ssh": LOGIN, "sudo": '#!/bin/sh\nshift\nexec "$@"\n'}.items():
+        (tmp_path / name).write_text(text)
+        (tmp_path / name).chmod(0o755)
+    (tmp_path / "python3").symlink_to(os.path.realpath(sys.executable))
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    (machine / layout.SETTINGS_FILE[1:]).write_text('node.listen = "10.0.0.5:5001"\n[tags]\ncanary = "yes"\n')
+    (machine / layout.LISTED_FILE[1:]).write_text('{"tags.canary": "machines"}')
+    (tmp_path / "machines").write_text("10.0.0.5 role=web")
+    assert main(["install", "--dry-run", f"--root={machine}", f"--machines={tmp_path}/machines"]) == 0
+    assert "removing tags.canary" in capfd.readouterr().out

@@ -42,7 +42,7 @@ class FakeSession:
     def use_program(self, program: str) -> None:
         pass
 
-    def run_program(self, args: object, secret: str, on_output: object) -> None:
+    def run_program(self, args: object, secret: str, *_: object) -> None:
         self.received = secret
 
     def close(self) -> None:

@@ -345,10 +345,13 @@ def test_it_replaces_the_file_that_the_node_reads_whatever_the_settings_say(
     assert stale.read_text() == before != there.file.read_text() == Path("secret").read_text()
 
 
-def test_windows_encodings_are_accepted_as_by_a_node(cluster: dict[str, FakeHost]) -> None:
-    for name, encoding in (("web-1", "utf-16"), ("web-2", "utf-8-sig"), ("guest", "utf-16")):
-        file = cluster[name].file
-        file.write_text(file.read_text(), encoding=encoding, newline="\r\n")
+def test_a_secret_is_utf_8_with_an_optional_byte_order_mark(cluster, capsys):
+    file = cluster["web-2"].file
+    text = file.read_text()
+    file.write_text(text, "utf-16")
+    assert main(["secret", "--rotate", "secret", *NAMES]) == 1
+    assert f"{file} is not UTF-8 text; save it as UTF-8" in capsys.readouterr().out
+    file.write_text(text, "utf-8-sig", newline="\r\n")
     assert main(["secret", "--rotate", "secret", *NAMES]) == 0
     assert {tuple(there.accepts) for there in cluster.values()} == {tuple(cluster["web-1"].accepts)}
 
@@ -415,24 +418,6 @@ def test_duplicate_secret_in_a_file_counts_once(cluster: dict[str, FakeHost]) ->
 def test_host_is_excluded_by_any_of_its_names(word: str, names: tuple[str, ...]) -> None:
     assert matches_host([word], *names)
     assert not matches_host([word], "web-8", "fd00::8", "10.0.1.9")
-
-
-@pytest.mark.parametrize(
-    "option",
-    ["--rotate secret", "--ro secret", "--replace secret", "--re secret", "--r secret", "--r=secret"],
-)
-def test_rotate_accepts_both_names_and_their_abbreviations(
-    cluster: dict[str, FakeHost], capsys: pytest.CaptureFixture[str], option: str
-) -> None:
-    assert main(["secret", *option.split(), *NAMES]) == 0
-    assert capsys.readouterr().out.count("accepts only secret 2 (") == len(NAMES)
-
-
-def test_help_lists_both_names_of_rotate(capsys: pytest.CaptureFixture[str]) -> None:
-    with pytest.raises(SystemExit, match="0"):
-        main(["secret", "--help"])
-    text = capsys.readouterr().out
-    assert "\n  --rotate FILE" in text and "\n  --replace FILE" in text
 
 
 def test_an_incomplete_member_list_stops_the_rotation(
