@@ -146,11 +146,9 @@ def _run_service(action: str, plan: PlannedSettings, target: InstallTarget) -> s
         systemd_unit.control_unit(action)
         target.locate(layout.PENDING_CHANGES_FILE).unlink(missing_ok=True)
         _print_line(f"{action}ed the service")
+    peer_count = systemd_unit.wait_ready(_print_line)
     settings = load_started_settings(plan, target)
-    peer_count = systemd_unit.wait_ready(settings, _print_line)
     _require_passing_checks(target, restart_checks.read_recorded_checks(target, settings))
-    if peer_count is None:
-        return ""
     return MEMBER if peer_count else ALONE
 
 

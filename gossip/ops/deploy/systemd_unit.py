@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import os
 import random
 import re
 import tempfile
 import time
 from collections.abc import Callable
-from contextlib import closing, suppress
-from http.client import HTTPConnection, HTTPException
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -19,9 +17,8 @@ from gossip.common.control.rows import MemberRow
 from gossip.common.control.sockets import SERVICE_SOCKET, SocketError, connect
 from gossip.common.presentation.outage_text import list_names
 from gossip.common.util.process_environment import read_environment
-from gossip.core.settings import Settings
 from gossip.core.text import printable
-from gossip.core.wire.address import Address, split_host_port
+from gossip.core.wire.address import Address
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.bootstrap import REPLY_TIMEOUT_S
 from gossip.ops.deploy.layout import CONFIG_DIR, USER
@@ -36,7 +33,6 @@ _JOURNAL_NOISE: Final = re.compile(
 )
 _READY_TIMEOUT_S = 30.0
 _POLL_INTERVAL_S = 0.1
-_HTTP_TIMEOUT_S = 5.0
 _TLS_TIMEOUT_S = 5.0
 _TLS_POLL_INTERVAL_S = 0.5
 
@@ -133,71 +129,54 @@ def manual_start_commands(unit: str) -> list[str]:
     ]
 
 
-# Readiness, over HTTP.
+# Readiness.
 
 
-def wait_ready(
-    settings: Settings, on_progress: Callable[[str], None], get_state: Callable[[], str] = active_state
-) -> int | None:
-    """Poll the node's /readyz until it succeeds, and return the number of other live members.
+def wait_ready(on_progress: Callable[[str], None], get_state: Callable[[], str] = active_state) -> int:
+    """Wait until the service's node is ready, as /readyz means it. Return the number of other live members.
 
     If there are any, one must accept a new connection: the list alone may date from before the change.
-    Returns None at once if `http.listen` is not set. `on_progress` receives status lines. Raises DeployError
-    if the service fails or is not ready within `_READY_TIMEOUT_S`.
+    `on_progress` receives status lines. Raises DeployError if the service fails or is not ready within
+    `_READY_TIMEOUT_S`.
     """
-    if not settings.http.listen:
-        on_progress("running; http.listen is not set, so run `gossipd doctor` to check that it joined")
-        return None
     deadline = time.monotonic() + _READY_TIMEOUT_S
-    why = ""
-    while time.monotonic() < deadline:
-        status, body = _http_get(settings.http.listen, "/readyz")
-        if status == 200:
-            status, body = _http_get(settings.http.listen, "/members")
-        if status == 200:
-            listed = json.loads(body)
-            own, *others = [row for row in map(MemberRow, listed) if row.is_live]
-            body = _why_not_accepted(others) if others else ""
-            if not body:
-                summary = "joined the cluster" if others else "is running, but has no peers yet"
-                on_progress(f"{own.name or own.address} {summary}")
-                return len(others)
-        if body != why:
-            why = body
-            on_progress(f"waiting: {why}" if why else "starting")
-        if not status and get_state() == "failed":
-            raise DeployError(_last_journal_error() or "the service failed; see `journalctl -u gossipd`")
+    shown = ""
+    while True:
+        try:
+            with closing(ControlClient(connect(SERVICE_SOCKET), REPLY_TIMEOUT_S)) as node:
+                problems = run_json_command(node, "status --brief --json", DeployError)["problems"]
+                rows = map(MemberRow, run_json_command(node, "members --json", DeployError))
+                own, *others = [row for row in rows if row.is_live]
+                reasons = (each["readyz"] for each in problems if each["severity"] == "critical")
+                why = printable(next(reasons, "")) or _why_not_accepted(node, others)
+        except SocketError as error:
+            if get_state() == "failed":
+                why = _last_journal_error() or "the service failed; see `journalctl -u gossipd`"
+                raise DeployError(why) from None
+            why = _last_journal_error() or str(error)
+        if not why:
+            summary = "joined the cluster" if others else "is running, but has no peers yet"
+            on_progress(f"{own.name or own.address} {summary}")
+            return len(others)
+        if time.monotonic() > deadline:
+            raise DeployError(f"not ready: {why}")
+        if why != shown:
+            shown = why
+            on_progress(f"waiting: {why}")
         time.sleep(_POLL_INTERVAL_S)
-    raise DeployError(f"not ready: {why or _last_journal_error() or 'no response at http.listen'}")
 
 
-def _why_not_accepted(members: list[MemberRow]) -> str:
-    """Make the service's node connect to one of its `members` now. Return why that failed, or ""."""
+def _why_not_accepted(node: ControlClient, members: list[MemberRow]) -> str:
+    """Make the node connect to one of its `members` now, if it has any. Return why that failed, or ""."""
+    if not members:
+        return ""
     answered = [each.address for each in members if each.contact_s is not None]
     if not answered:
         return "no member has answered yet"
     peer = random.choice(answered)
-    try:
-        with closing(ControlClient(connect(SERVICE_SOCKET), REPLY_TIMEOUT_S)) as node:
-            result = run_json_command(node, f"pull {peer} --json", DeployError)
-    except SocketError as error:
-        return str(error)
+    result = run_json_command(node, f"pull {peer} --json", DeployError)
     failure = result["failure"] or result["against"]
     return printable(f"{peer}: {failure}") if failure else ""
-
-
-def _http_get(listen: str, path: str) -> tuple[int, str]:
-    """GET `path` from the node at an `http.listen` address.
-
-    Return the status and body, or (0, "") on error.
-    """
-    host, port = split_host_port(f"127.0.0.1{listen}" if listen.startswith(":") else listen)
-    connection = HTTPConnection(host.strip("[]"), port, timeout=_HTTP_TIMEOUT_S)
-    with suppress(OSError, HTTPException), closing(connection):
-        connection.request("GET", path)
-        response = connection.getresponse()
-        return response.status, printable(response.read().decode("utf-8", "replace").strip())
-    return 0, ""
 
 
 # Guards against partitioning the node from peers that lack its new secret.

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from gossip.common.config.loader import load_settings
-from gossip.ops.deploy import DeployError, layout, local_install, restart_checks
+from gossip.ops.deploy import DeployError, layout, local_install, restart_checks, systemd_unit
 from gossip.ops.deploy.target import InstallTarget
 from tests.compat.released_version import PREVIOUS
 from tests.support.polling import wait_until
@@ -57,6 +57,15 @@ def test_a_new_check_is_watched_unless_it_is_advisory_or_the_host_had_no_tags(st
     node = start(Node, ["node.name=web-1", *tags])
     added = ["checks.shop=exec:false", "checks.disk={run='exec:false', affects=[]}"]
     assert list_watched("tags.app=shop", *added).keys() == expected
+    assert node.stop() == 0
+
+
+def test_a_node_without_http_must_become_ready_too(start, monkeypatch):
+    monkeypatch.setattr(systemd_unit, "SERVICE_SOCKET", restart_checks.SERVICE_SOCKET)
+    monkeypatch.setattr(systemd_unit, "_READY_TIMEOUT_S", 0)
+    node = start(Node, [f"node.join=127.0.0.1:{free_ports(1)[0]}"])
+    with pytest.raises(DeployError, match="not ready: "):
+        systemd_unit.wait_ready(print, lambda: "active")
     assert node.stop() == 0
 
 

@@ -311,14 +311,19 @@ def test_systemd_finds_nothing_wrong_with_the_unit_and_enables_it(machine: Path,
     assert os.readlink(enabled) == layout.UNIT_FILE
 
 
-def test_the_copy_runs_without_any_other_package(machine: Path, tmp_path: Path) -> None:
+def test_the_copy_runs_without_any_other_package(
+    machine: Path, tmp_path: Path, monkeypatch, tmp_path_factory
+) -> None:
     """Start it as the unit would, but inside a directory and on this test's ports."""
     unit = (machine / layout.UNIT_FILE[1:]).read_text()
     command = service.manual_start_commands(unit)[1].partition(" -- ")[2]
     for folder in ("opt", "etc", "var"):
         command = command.replace(f"/{folder}/", f"{machine}/{folder}/")
-    port, http = free_ports(2)
-    own = settings(node__listen=f"{HOST}:{port}", http__listen=f":{http}", control__socket="", node__join="")
+    control = tmp_path_factory.mktemp("s") / "ctl"
+    monkeypatch.setattr(service, "SERVICE_SOCKET", control)
+    monkeypatch.setattr(service, "run_tool", lambda *_: "")
+    listen = f"{HOST}:{free_ports(1)[0]}"
+    own = settings(node__listen=listen, http__listen="", control__socket=control, node__join="")
     own += settings(tls__secret=machine / layout.SECRET_FILE[1:])
     node = subprocess.Popen(
         [sys.executable, "-SE", *shlex.split(command)[1:], *own],
@@ -327,12 +332,8 @@ def test_the_copy_runs_without_any_other_package(machine: Path, tmp_path: Path) 
         stdout=subprocess.DEVNULL,
     )
     try:
-        found = load_settings(machine / layout.SETTINGS_FILE[1:], own[1::2])
         said: list[str] = []
-        assert (
-            service.wait_ready(found, said.append, lambda: "failed" if node.poll() is not None else "active")
-            == 0
-        )
+        assert service.wait_ready(said.append, lambda: "failed" if node.poll() is not None else "active") == 0
         assert said[-1] == "web-8 is running, but has no peers yet"
         node.terminate()
         assert node.wait(DEADLINE_S) == 0

@@ -4,7 +4,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from gossip.common.config.loader import load_settings
 from gossip.common.control.sockets import SocketError
 from gossip.ops.deploy import DeployError, systemd_unit
 
@@ -18,11 +17,11 @@ def test_a_hung_node_does_not_confirm_that_its_peers_use_tls(monkeypatch, tmp_pa
         systemd_unit.wait_for_tls_peers(Mock())
 
 
-def test_a_node_that_stops_responding_after_readyz_has_failed(monkeypatch):
-    monkeypatch.setattr(systemd_unit, "_http_get", Mock(side_effect=[(200, "ready"), (0, "")]))
+def test_a_failed_service_is_not_awaited(monkeypatch, tmp_path):
+    monkeypatch.setattr(systemd_unit, "SERVICE_SOCKET", tmp_path / "none")
     monkeypatch.setattr(systemd_unit, "run_tool", lambda *_: "")
     with pytest.raises(DeployError, match="the service failed"):
-        systemd_unit.wait_ready(load_settings(sets=["http.listen=:5101"]), Mock(), lambda: "failed")
+        systemd_unit.wait_ready(Mock(), lambda: "failed")
 
 
 def test_a_node_that_does_not_list_its_members_may_have_peers(monkeypatch, tmp_path):
