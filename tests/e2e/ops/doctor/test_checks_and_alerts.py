@@ -78,7 +78,9 @@ def test_doctor_names_the_servers_that_the_balancer_cannot_reach(spawn, capsys):
     def run_doctor():
         assert main(["doctor", lb.address, "--json"]) == 0
         findings = json.loads(capsys.readouterr().out)["findings"]
-        return [(each["verdict"], each["found"]) for each in findings if each["about"] == "fallback"]
+        *failures, untested = [each for each in findings if each["about"] == "fallback"]
+        assert "was not tested again" in untested["found"]
+        return [(each["verdict"], each["found"]) for each in failures]
 
     ports.sort()
     with socket.create_server((HOST, open_port)):

@@ -432,14 +432,16 @@ def test_hosts_get_the_program_and_seeds_although_one_is_down(
     assert capfd.readouterr().out.splitlines()[-1] == advice
 
 
-def test_a_hosts_line_reaches_the_program_on_that_host(machine, tmp_path, monkeypatch, capfd):
+def test_a_hosts_line_reaches_the_program_on_that_host(tmp_path, monkeypatch, capfd):
     for name, text in {"ssh": LOGIN, "sudo": '#!/bin/sh\nshift\nexec "$@"\n'}.items():
         (tmp_path / name).write_text(text)
         (tmp_path / name).chmod(0o755)
     (tmp_path / "python3").symlink_to(os.path.realpath(sys.executable))
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    machine = make_machine(tmp_path / "machine")
+    (machine / layout.CONFIG_DIR[1:]).mkdir(parents=True)
     (machine / layout.SETTINGS_FILE[1:]).write_text('node.listen = "10.0.0.5:5001"\n[tags]\ncanary = "yes"\n')
     (machine / layout.LISTED_FILE[1:]).write_text('{"tags.canary": "machines"}')
-    (tmp_path / "machines").write_text("10.0.0.5 role=web")
+    (tmp_path / "machines").write_text("10.0.0.5 role=web gossip.allow=10.0.0.0/24")
     assert main(["install", "--dry-run", f"--root={machine}", f"--machines={tmp_path}/machines"]) == 0
     assert "removing tags.canary" in capfd.readouterr().out
