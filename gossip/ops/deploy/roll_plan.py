@@ -179,7 +179,7 @@ def is_exposed_by_other_roll(
 ) -> bool:
     """Return whether the hosts that could take over from `batch` are all drained by other rolls.
 
-    Whoever names a service's only host accepts the outage. Two operators who each name one of two hosts have
+    An operator who names a service's only host accepts the outage. Two who each name one of two hosts have
     accepted nothing, so the second must stop.
     """
     ids = {member.id for member in batch}

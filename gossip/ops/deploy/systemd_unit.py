@@ -140,7 +140,7 @@ def wait_ready(on_progress: Callable[[str], None], get_state: Callable[[], str] 
     `_READY_TIMEOUT_S`.
     """
     deadline = time.monotonic() + _READY_TIMEOUT_S
-    shown = ""
+    last_reason = ""
     while True:
         try:
             with closing(ControlClient(connect(SERVICE_SOCKET), REPLY_TIMEOUT_S)) as node:
@@ -160,8 +160,8 @@ def wait_ready(on_progress: Callable[[str], None], get_state: Callable[[], str] 
             return len(others)
         if time.monotonic() > deadline:
             raise DeployError(f"not ready: {why}")
-        if why != shown:
-            shown = why
+        if why != last_reason:
+            last_reason = why
             on_progress(f"waiting: {why}")
         time.sleep(_POLL_INTERVAL_S)
 
