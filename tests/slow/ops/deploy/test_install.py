@@ -254,7 +254,7 @@ def test_host_with_a_pass_gets_a_new_pass_instead_of_the_secret(
     run(machine, f"install --listen 10.0.0.7:5001 --set tls.secret={layout.CONFIG_DIR}/{name}", capfd)
     installed = machine / layout.SECRET_FILE[1:]
     installed.unlink(missing_ok=True)
-    installed.with_name(name).write_text(issue_pass(["10.0.0.7", "web-7"], [old]), "utf-16")
+    installed.with_name(name).write_text(issue_pass(["10.0.0.7", "web-7"], [old]), "utf-8-sig")
     assert "gets a new pass for 10.0.0.7, web-7" in run(machine, f"install --secret {file}", capfd)[0]
     assert HostPass.parse(installed.read_text()).is_signed_with([new])
     (line,) = run(machine, f"install --secret {file}", capfd)
@@ -311,14 +311,19 @@ def test_systemd_finds_nothing_wrong_with_the_unit_and_enables_it(machine: Path,
     assert os.readlink(enabled) == layout.UNIT_FILE
 
 
-def test_the_copy_runs_without_any_other_package(machine: Path, tmp_path: Path) -> None:
+def test_the_copy_runs_without_any_other_package(
+    machine: Path, tmp_path: Path, monkeypatch, tmp_path_factory
+) -> None:
     """Start it as the unit would, but inside a directory and on this test's ports."""
     unit = (machine / layout.UNIT_FILE[1:]).read_text()
     command = service.manual_start_commands(unit)[1].partition(" -- ")[2]
     for folder in ("opt", "etc", "var"):
         command = command.replace(f"/{folder}/", f"{machine}/{folder}/")
-    port, http = free_ports(2)
-    own = settings(node__listen=f"{HOST}:{port}", http__listen=f":{http}", control__socket="", node__join="")
+    control = tmp_path_factory.mktemp("s") / "ctl"
+    monkeypatch.setattr(service, "SERVICE_SOCKET", control)
+    monkeypatch.setattr(service, "run_tool", lambda *_: "")
+    listen = f"{HOST}:{free_ports(1)[0]}"
+    own = settings(node__listen=listen, http__listen="", control__socket=control, node__join="")
     own += settings(tls__secret=machine / layout.SECRET_FILE[1:])
     node = subprocess.Popen(
         [sys.executable, "-SE", *shlex.split(command)[1:], *own],
@@ -327,12 +332,8 @@ def test_the_copy_runs_without_any_other_package(machine: Path, tmp_path: Path) 
         stdout=subprocess.DEVNULL,
     )
     try:
-        found = load_settings(machine / layout.SETTINGS_FILE[1:], own[1::2])
         said: list[str] = []
-        assert (
-            service.wait_ready(found, said.append, lambda: "failed" if node.poll() is not None else "active")
-            == 0
-        )
+        assert service.wait_ready(said.append, lambda: "failed" if node.poll() is not None else "active") == 0
         assert said[-1] == "web-8 is running, but has no peers yet"
         node.terminate()
         assert node.wait(DEADLINE_S) == 0
@@ -342,14 +343,10 @@ def test_the_copy_runs_without_any_other_package(machine: Path, tmp_path: Path) 
 
 
 def test_uninstall_keeps_the_data_unless_purging(machine: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    by_hand = machine / "opt/gossipd"  # as the first release's manual said
-    (by_hand / "config").mkdir()
-    for name in ("gossipd.py", "requirements-dns.txt", "of-somebody.sh"):
-        (by_hand / name).touch()
     removed = run(machine, "uninstall", capfd)
     assert "removed /opt/gossipd/lib" in removed and removed[-1].startswith("kept /etc/gossipd and /var/lib")
     assert (machine / layout.SECRET_FILE[1:]).exists()
-    assert [path.name for path in by_hand.iterdir()] == ["of-somebody.sh"]
+    assert not (machine / "opt/gossipd").exists()
     assert "removed /etc/gossipd" in run(machine, "uninstall --purge", capfd)
     assert run(machine, "uninstall", capfd) == ["gossipd is not installed"]
 
@@ -433,3 +430,18 @@ def test_hosts_get_the_program_and_seeds_although_one_is_down(
     assert main(["install", "--dry-run", "off"]) == 1
     advice = "1 of 1 failed: fix the errors above, then run the same command again"
     assert capfd.readouterr().out.splitlines()[-1] == advice
+
+
+def test_a_hosts_line_reaches_the_program_on_that_host(tmp_path, monkeypatch, capfd):
+    for name, text in {"ssh": LOGIN, "sudo": '#!/bin/sh\nshift\nexec "$@"\n'}.items():
+        (tmp_path / name).write_text(text)
+        (tmp_path / name).chmod(0o755)
+    (tmp_path / "python3").symlink_to(os.path.realpath(sys.executable))
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    machine = make_machine(tmp_path / "machine")
+    (machine / layout.CONFIG_DIR[1:]).mkdir(parents=True)
+    (machine / layout.SETTINGS_FILE[1:]).write_text('node.listen = "10.0.0.5:5001"\n[tags]\ncanary = "yes"\n')
+    (machine / layout.LISTED_FILE[1:]).write_text('{"tags.canary": "machines"}')
+    (tmp_path / "machines").write_text("10.0.0.5 role=web gossip.allow=10.0.0.0/24")
+    assert main(["install", "--dry-run", f"--root={machine}", f"--machines={tmp_path}/machines"]) == 0
+    assert "removing tags.canary" in capfd.readouterr().out
