@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from gossip.cli.node import LOG_FILE_HELP, add_common_options, settings_from_options
-from gossip.common.config.loader import load_reloadable_settings
+from gossip.common.config.loader import ConfigSource
 from gossip.common.config.setting_types import WILDCARD
 from gossip.common.usage.arguments import CommandLineParser, print_warnings
 from gossip.lab.demo.command import MAX_DEMO_NODES, run_demo
@@ -41,11 +41,12 @@ def main(argv: Sequence[str]) -> int:
     options = settings_from_options(args)
     if args.liars and not (args.attack or any(each.startswith("adversary.strategy=") for each in args.set)):
         options["adversary.strategy"] = ("--liars", "forge")  # no node accepts the default, garbage
-    settings, reload_settings = load_reloadable_settings(args.config, args.set, options)
-    if reload_settings.loaded.awaited_keys or WILDCARD.match(settings.node.listen):
+    source = ConfigSource(args.config, args.set, options)
+    settings = source.loaded.settings
+    if source.loaded.awaited_keys or WILDCARD.match(settings.node.listen):
         parser.error("the demo needs one address that this host has now, such as --listen 127.0.0.1:5001")
-    warnings += reload_settings.loaded.warnings
+    warnings += source.loaded.warnings
     with queue_standard_error() as stderr:
         print_warnings(warnings)
         stderr.drain()  # warnings come before the banner
-        return run_demo(settings, reload_settings, args.nodes, args.liars, args.change_every_s)
+        return run_demo(settings, source, args.nodes, args.liars, args.change_every_s)

@@ -329,10 +329,10 @@ def _load_node_settings(args: argparse.Namespace, *, may_wait: bool) -> tuple[Se
     from gossip.common.addressing.listen import ListenRule
     from gossip.common.config.loader import (
         AddressChooser,
+        ConfigSource,
         PartialConfigError,
         default_file_path,
         flatten_tables,
-        load_reloadable_settings,
     )
 
     options: dict[str, tuple[str, object]] = {}
@@ -359,13 +359,14 @@ def _load_node_settings(args: argparse.Namespace, *, may_wait: bool) -> tuple[Se
 
         choose_addresses = partial(wait_for_addresses, is_cancelled=is_cancelled)
     try:
-        return load_reloadable_settings(args.config, args.set, options, choose_addresses)
+        source = ConfigSource(args.config, args.set, options, choose_addresses)
     except PartialConfigError as error:
         from gossip.server.check_config import add_host_faults
 
         if args.reads_default_file:  # `doctor` reports on the files that the user named
             error.files = ()
         raise add_host_faults(error) from None
+    return source.loaded.settings, source
 
 
 def settings_from_options(args: argparse.Namespace) -> dict[str, tuple[str, object]]:

@@ -222,8 +222,8 @@ class Cluster(Members):
     def attach(cls, where: str | None = None) -> Self:
         """Connect to a node that is already running. Closing the Cluster leaves the node running.
 
-        where: the node's `ip:port`, or the path of its control socket. The default is this user's only
-            running node or, if the user has none, the host's gossipd service.
+        where: the node's `ip:port`, or the path of its control socket. The default is the only running
+            node: one of this user's, or the host's gossipd service.
 
         Raise NodeGone if the node cannot be reached or has too many clients. If the node goes down later, the
         Cluster logs a warning and reconnects when it is back, even at another address. Meanwhile `members()`
@@ -432,6 +432,7 @@ class Cluster(Members):
                 text=row["text"] or "",
                 problem=row["problem"] or "",
                 took_s=row["took_s"],
+                is_truncated=row.get("is_truncated", False),  # a node of 0.16.0 does not say
             )
             for row in map(json.loads, lines)
         ]

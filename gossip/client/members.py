@@ -244,6 +244,7 @@ class Answer:
     text: its answer; "" if there is a problem.
     problem: why there is no answer, such as a timeout; "" on success.
     took_s: how long the query took, in seconds.
+    is_truncated: `text` has only the first 8,192 bytes of a hook's output.
     """
 
     address: str
@@ -251,6 +252,7 @@ class Answer:
     text: str
     problem: str
     took_s: float
+    is_truncated: bool = False
 
 
 def member_from_row(row: MemberRow) -> Member:

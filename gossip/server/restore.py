@@ -255,11 +255,12 @@ def read_origin(node: NodeSettings) -> Origin:
     machine_id = None if is_container else _read_machine_id()
     hostname = socket.gethostname().partition(".")[0].lower()
     has_hostname = machine_id is not None and hostname != "localhost"
+    directory = node.data_dir and os.path.realpath(os.path.expanduser(node.data_dir))
     return Origin(
         name=node.name,
         hostname=ascii(hostname) if has_hostname else None,
         machine_id=machine_id,
-        directory=ascii(os.path.realpath(os.path.expanduser(node.data_dir))),  # a path need not be UTF-8
+        directory=ascii(directory),  # a path need not be UTF-8
     )
 
 

@@ -70,7 +70,7 @@ def _measure_all() -> list[BenchRow]:
             "TLS": lambda: tls.measure(directory),
             "stalled clients": listener.measure_stalled_clients,
             "the load generator": lambda: [listener.measure_load_generator(client)],
-            "the accuracy of `load`": lambda: [*calibration.measure(), calibration.measure_ramp()],
+            "the accuracy of `load`": calibration.measure_all,
             "logging": events.measure,
             "log shipping": lambda: events.measure_shipping(directory),
             "RELP": lambda: relp.measure(directory),

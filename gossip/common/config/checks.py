@@ -23,7 +23,7 @@ from gossip.core.wire.health_tags import (
     find_unmatched_items,
     parse_health_tags,
 )
-from gossip.core.wire.record import MAX_TAGS_BYTES, add_metadata, check_health_room, fingerprint_receivers
+from gossip.core.wire.record import MAX_TAGS_BYTES, add_metadata, fingerprint_receivers
 
 _CHECK_EXPECTED: Final = (
     "expected http://HOST/PATH, https://HOST/PATH, tcp://HOST:PORT, exec:PROGRAM or follow:FILE"
@@ -183,14 +183,12 @@ def find_scope_warnings(settings: Settings) -> Iterator[str]:
 
 
 def find_overflow_warning(settings: Settings) -> str | None:
-    """Return a warning if the record may have no room for the checks that do not pass, or their scopes.
+    """Return a warning if the record may have no room for the scopes of the checks that do not pass.
 
     In the worst case, some checks have been failing for long while others are starting. The record then has
     a row for each group, and both rows name any tag that several checks affect.
     """
     checks = resolve_checks(settings.checks, settings.health).values()
-    if checks and (warning := check_health_room(settings.tags, settings.node.name)):
-        return f"checks: {warning}"
     scopes = [check.affects for check in checks if check.affects]
     counts = Counter(item for scope in scopes for item in scope)
     if not counts:

@@ -17,8 +17,9 @@ from gossip.common.util.slices import in_slices
 from gossip.core.host import HostId
 from gossip.core.text import format_count, printable
 from gossip.core.views.models import MemberView, find_policy
-from gossip.core.views.selection import Query, Service, Tier, is_tag_in_scope
+from gossip.core.views.selection import Query, Service, Tier
 from gossip.core.wire.address import parse_port
+from gossip.core.wire.health_tags import is_tag_in_scope
 
 
 def format_remaining_capacity(

@@ -30,9 +30,7 @@ from gossip.core.wire.health_tags import (
     FailingCheck,
     HealthFailure,
     build_health_failure,
-    encode_health_tags,
     mark_final_leave,
-    parse_health_tags,
     resolve_scope,
 )
 from gossip.core.wire.messages import StreamHello
@@ -316,9 +314,6 @@ class LocalNode:
             health_failure=mark_final_leave(health, int(now.wall)) if self.is_leave_final else health,
             problems=self.problems,
         )
-        if health is not None and not record.is_final_leave and _hides_checks(record, health):
-            # The tags leave no room in the signed line. This node's own views must still show the failure.
-            record = record._replace(health_failure=_describe_unannounced(health))
         if (
             record.entry.supersedes(self._highest_entry)
             or incarnation_ms < 1000 * self._highest_entry.timestamp
@@ -369,15 +364,3 @@ def _list_verdicts(health: HealthFailure | None) -> tuple[set[str], dict[str, bo
 def _list_reasons(health: HealthFailure | None, ignored: str) -> list[str]:
     checks = () if health is None else (*health.failing, *health.starting)
     return [re.sub(ignored, "", check.why) for check in checks]
-
-
-def _hides_checks(record: Record, health: HealthFailure) -> bool:
-    """Return whether a full record makes its host look healthy, or drained although it is only starting."""
-    announced = record.health_failure
-    return announced is None or (announced.drained is not None and health.drained is None)
-
-
-def _describe_unannounced(health: HealthFailure) -> HealthFailure | None:
-    """Return the checks as a record with room would give them. A drain that no peer knows of is no drain."""
-    checks = build_health_failure(health.failing, None, health.starting, is_restart=health.is_restart)
-    return None if checks is None else parse_health_tags(encode_health_tags(checks, lambda _: True))

@@ -20,7 +20,7 @@ from itertools import chain
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote
 
-from gossip.core.text import format_count, normalize_text, printable
+from gossip.core.text import normalize_text, printable
 from gossip.core.wire.address import Address, try_parse_address
 from gossip.core.wire.destination import find_destination
 from gossip.core.wire.entry import Entry
@@ -51,6 +51,7 @@ RECORD_PREFIX = b"#word "
 MAX_RECORD_BYTES = 1024
 MAX_TAGS_BYTES = 512
 MAX_NAME_CHARS = 64  # characters
+_HEALTH_FIELD_BYTES = 200  # what the other fields leave of `MAX_RECORD_BYTES`
 _NAME_BYTES = 64  # in the name field; the remainder overflows into a tag
 _TEXT = rb"[\x21-\x7e]"
 EXTRA_FIELDS_PATTERN = rb"(?: " + _TEXT + rb"+)*"  # fields that later versions add
@@ -59,6 +60,9 @@ _LINE = re.compile(
     rb"("
     + _TEXT
     + rb"{1,512})"
+    + rb"(?: (gossipd\.(?:failing|ill)="
+    + _TEXT
+    + rb"*))?"
     + EXTRA_FIELDS_PATTERN
     + rb" ("
     + KEY_PATTERN
@@ -68,7 +72,6 @@ _LINE = re.compile(
 )
 _EMPTY_FIELD = "-"
 _PROBLEM_MARK = PROBLEM_PREFIX.encode("ascii")
-_TIME_DIGITS = 10  # of Unix seconds
 _STARTED_TAG = "gossipd.since"  # when the process started, in Unix seconds
 RECEIVERS_TAG: Final = "gossipd.notify"  # fingerprints of the node's alert receivers
 FINGERPRINT_SEPARATOR: Final = ","
@@ -166,12 +169,21 @@ def sign_record(
     wire_tags = add_metadata(
         tags, name, started_at=started_at, health_failure=health_failure, receivers=receivers
     )
+    health_field = {}
     if health_failure is not None:
-        health_failure = parse_health_tags(wire_tags)  # as peers will see it
+        if FAILING_TAG not in wire_tags:
+            # With 490 bytes of tags, not even the mark of an unhealthy host fits, and it would keep its
+            # traffic. So health has a field of its own where the tags leave no room for its rows.
+            health_field = encode_health_tags(
+                health_failure, lambda extra: len(encode_tags(extra)) <= _HEALTH_FIELD_BYTES
+            )
+        health_failure = parse_health_tags(health_field or wire_tags)  # as peers will see it
     wire_tags = add_problem_rows(wire_tags, problems, _fits_record)
     presence = "leaving" if is_leaving else "here"
     name_field = _quote_text(short_name) or _EMPTY_FIELD
     fields = f"{address} {incarnation_ms} {state} {presence} {name_field} {encode_tags(wire_tags)}"
+    if health_field:
+        fields += f" {encode_tags(health_field)}"
     unsigned = RECORD_PREFIX + f"{fields} {encode_base64(key)}".encode("ascii")
     return Record(
         address=address,
@@ -257,6 +269,8 @@ def _parse_record_cached(line: bytes) -> Record | None:
     tags.pop(_TRANSPORTS_TAG, None)
     health_tags: dict[str, str] = {tag: tags.pop(tag) for tag in (UNHEALTHY_TAG, FAILING_TAG) if tag in tags}
     receivers = tags.pop(RECEIVERS_TAG, "")
+    if fields[7]:
+        health_tags = parse_tags(fields[7].decode("ascii"))
     return Record(
         address=address,
         incarnation_ms=int(fields[2]),
@@ -264,7 +278,7 @@ def _parse_record_cached(line: bytes) -> Record | None:
         is_leaving=fields[4] == b"leaving",
         name=printable(normalize_text(name), MAX_NAME_CHARS),
         tags=tags,
-        key=decode_base64(fields[7]),
+        key=decode_base64(fields[8]),
         line=line,
         started_at=started_at,
         health_failure=parse_health_tags(health_tags),
@@ -334,18 +348,6 @@ def check_tags_size(tags: Mapping[str, str], name: str = "") -> str | None:
     if not "".join(chain(tags, tags.values())).isascii():
         hints.append("a letter outside ASCII takes 6 or more")
     return "; ".join([f"expected at most {MAX_TAGS_BYTES} bytes for all tags, not {len(text)}", *hints])
-
-
-def check_health_room(tags: Mapping[str, str], name: str) -> str | None:
-    """Return a warning if a record with these tags and this name cannot mark its host as unhealthy."""
-    wire_tags = add_metadata(tags, name, started_at=None, health_failure=None, receivers="")
-    excess = len(encode_tags({**wire_tags, UNHEALTHY_TAG: "0" * _TIME_DIGITS})) - MAX_TAGS_BYTES
-    if excess <= 0:
-        return None
-    return (
-        "the tags leave no room to announce a failing health check, so other hosts keep this one in service; "
-        f"free at least {format_count(excess, 'byte', 'bytes')}"
-    )
 
 
 def parse_tags(text: str) -> dict[str, str]:

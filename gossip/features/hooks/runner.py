@@ -210,7 +210,7 @@ class HookRunner:
                 environment,
                 stdin=hook_event.stdin,
                 timeout_s=timeout_s,
-                output_max=MAX_ANSWER_BYTES,
+                output_max=MAX_ANSWER_BYTES + 1,  # the extra byte shows that an answer is truncated
                 last_run=self._last_run,
                 grace_s=LONG_GRACE_S,
             )

@@ -120,6 +120,10 @@ def _select_hosts(
                 print_note(printable(f"{member.name} is {describe_outage(member)}"))
         hint = next(filter(None, map(find_filter_typo, args.group)), "run `gossipd members` to list them")
         parser.error(f"no live member matches {' '.join(args.group)}: {hint}")
+    try:
+        args.selector.require_whole_names([*members.values()])
+    except SelectorError as error:
+        parser.error(str(error))
     if note := args.selector.describe_idle_words(known):
         print_note(note)
     if (args.first or args.force) and (others := [member.name for member in group if member not in todo]):

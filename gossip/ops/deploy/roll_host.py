@@ -366,7 +366,7 @@ class HostUpdate:
         """Raise _NotYetError while the node's record says that checks fail or have not passed yet."""
         row = self._read_own_row()
         if is_failing(row) or row.starting:
-            raise _NotYetError(f"the node still reports: {row.reported_reason}")
+            raise _NotYetError(f"the node still reports: {row.unhealthy_reason}")
 
     def _watch_in_service(self, watch_s: float) -> None:
         """Run the checks for `watch_s`. If one fails, drain the host again and raise DeployError.

@@ -309,10 +309,12 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
         running = running._replace(files=verdict)
     if running.has_hung_disk:
         values.pop("log.sinks", None)  # validating the sinks would examine their files
+    # The command `tags` accepts some tags that would be an error in a file.
+    tags = [(key, values.pop(key)) for key in [*values] if key.startswith("tags.")]
     options = {key: ("the running node", value) for key, value in values.items()}
     # The environment of this process may name a secret, and that of the node another one, or none.
     tls = [("tls.secret", tuple(values.get("tls.secret", ()))), ("tls.mode", values.get("tls.mode", "off"))]
-    return with_values(load_settings(options=options), tls), running
+    return with_values(load_settings(options=options), [*tls, *tags]), running
 
 
 def _belongs_to_other_user(pid: int) -> bool:
@@ -627,7 +629,9 @@ def _check_seeds(
         yield Finding("fail", "seeds", message, LISTEN_REMEDY)
     elif silent:
         listed = ", ".join(f"{name} ({printable(each.problem)})" for name, each in silent.items())
-        remedy = "; ".join(dict.fromkeys(find_join_remedy(each.reason) for each in silent.values()))
+        remedy = "; ".join(
+            dict.fromkeys(find_join_remedy(each.reason, each.name) for each in silent.values())
+        )
         is_alone = all(each.problem for each in reports)
         yield Finding("fail" if is_alone else "note", "seeds", f"no answer: {listed}", remedy)
     elif answered:

@@ -14,7 +14,6 @@ from time import localtime, strftime, time
 
 from msgspec.structs import astuple
 
-from gossip.common.config.loader import SettingRow
 from gossip.common.presentation import member_text
 from gossip.common.presentation.phrases import (
     REJECTION_REASONS,
@@ -298,49 +297,6 @@ def format_setting_change(change: SettingDifference) -> str:
     return (
         f"{escape_text(change.setting)}: {format_setting(change.previous)} -> {format_setting(change.value)}"
     )
-
-
-def format_settings_table(views: Iterable[SettingRow]) -> list[StyledLine]:
-    """Format the output of `set`: one line per setting, with its default if the value differs.
-
-    Values are cut to 40 characters, and columns that are empty for all settings are omitted.
-    """
-    rows = [
-        (
-            escape_text(setting.key),
-            escape_input(format_setting(value)),
-            escape_input(format_setting(default)) if value != default else "",
-            setting.needs,
-        )
-        for setting, value, default in views
-    ]
-    columns = zip(("setting", "value", "default", "needs"), *rows, strict=True)
-    header, *rows = zip(*(column for column in columns if any(column[1:])), strict=True)
-    return format_table(header, rows)
-
-
-def format_setting_details(view: SettingRow) -> list[str]:
-    """Format one setting in three lines: its value, the allowed values, and whether it needs a restart."""
-    setting_type = view.type
-    value = format_setting(view.value)
-    default = format_setting(view.default)
-    as_default = "the default" if view.value == view.default else f"by default {default}"
-    choices = (
-        f": {', '.join(setting_type.choices)}"
-        if setting_type.choices and setting_type.choices[0] not in setting_type.allowed
-        else ""
-    )
-    instead = (
-        f"; {setting_type.restart.instead} takes effect immediately"
-        if setting_type.restart and setting_type.restart.instead
-        else ""
-    )
-    change = f"needs a {setting_type.needs}{instead}" if setting_type.needs else "takes effect immediately"
-    return [
-        f"{escape_text(setting_type.key)} is {value}, {as_default}",
-        f"allowed: {setting_type.allowed}{choices}",
-        f"a change {change}",
-    ]
 
 
 def format_toolbar(status: NodeStatus, *, is_ready: bool = True) -> str:

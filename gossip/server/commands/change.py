@@ -17,7 +17,6 @@ from gossip.common.util.typos import did_you_mean, find_similar, find_tag_typo
 from gossip.core.text import normalize_text
 from gossip.core.views.models import filter_former_members
 from gossip.core.wire.address import Address, normalize_host_port
-from gossip.core.wire.record import check_health_room
 from gossip.server.api import NodeApi
 from gossip.server.commands import as_json, as_text, completion
 from gossip.server.commands.arguments import parse_tag_argument, resolve_node
@@ -154,8 +153,7 @@ def _state(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResu
 )
 def _tags(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
     """Run `tags`: apply any `KEY=VALUE` changes, then show the local tags and warn of likely mistakes."""
-    own = next(view for view in node.members() if view.is_own)
-    tags = own.tags
+    tags = next(view.tags for view in node.members() if view.is_own)
     if args:
         changes = dict(
             parse_tag_argument(text, "expected KEY=VALUE, or KEY= to remove a tag") for text in args
@@ -166,8 +164,6 @@ def _tags(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResul
             raise CommandError(str(error)) from None
     text_line = as_text.format_tags(tags) or "this node has no tags; tags role=db sets one"
     warnings = [typo for text in args if (typo := find_tag_typo(text, ""))]
-    if args and node.config.current.checks and (no_room := check_health_room(tags, own.name or "")):
-        warnings.append(no_room)
     fields: as_json.JsonObject = {"tags": dict(tags), **({"warnings": warnings} if warnings else {})}
     result = _change_result(json, text_line, fields, unsaved=node.save() if args else "")
     warning_lines = [f"warning: {each}" for each in warnings if not json]
@@ -183,8 +179,7 @@ _drain_command = partial(
 def _drain(node: NodeApi, args: list[str]) -> CommandResult:
     """Run `drain`: mark the local host as out of use, with the arguments as the reason.
 
-    Refuse a reason that begins with a selection, because the user probably meant to drain those hosts. Also
-    refuse if the tags leave no room in the record to announce the drain.
+    Refuse a reason that begins with a selection, because the user probably meant to drain those hosts.
     """
     from gossip.server.commands.stray_selection import find_leading_selection
 
@@ -196,9 +191,6 @@ def _drain(node: NodeApi, args: list[str]) -> CommandResult:
             f"{escape_text(selection)}, or begin the reason with another word"
         )
     node.drain(reason)
-    if all(view.drained is None for view in node.members() if view.is_own):
-        node.drain(None)
-        raise CommandError("the tags leave no room to announce the drain; remove one with `tags KEY=`")
     text = f"{local_display_name(node)} is drained; undrain returns it to service"
     result = _change_result(False, text, {}, unsaved=node.save_drain())
     drained_s = node.status().compute_drained_s(time())

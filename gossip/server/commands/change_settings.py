@@ -14,6 +14,7 @@ from gossip.common.config.loader import (
     list_settings,
     with_values,
 )
+from gossip.common.config.suggestions import suggest_keys
 from gossip.common.presentation.phrases import escape_text
 from gossip.common.util.typos import did_you_mean, find_similar
 from gossip.core.redaction import format_setting, redact_setting
@@ -219,7 +220,6 @@ def _format_details(view: SettingRow, source: str) -> Iterator[str]:
 def _unknown_setting_error(node: NodeApi, name: str) -> UsageError:
     """Return the error for an unknown setting, suggesting a similar one if there is any."""
     keys = [view.type.key for view in list_settings(node.config.current)]
-    by_name = {key.partition(".")[2]: key for key in reversed(keys)}
-    close = find_similar(name, keys) or by_name.get(find_similar(name.rpartition(".")[2], by_name), "")
+    close = suggest_keys(name, keys) or ("" if "." in name else find_similar(name, keys))
     hint = did_you_mean(close, "set lists all settings")
     return UsageError(f"no such setting: {escape_input(name)}; {hint}")

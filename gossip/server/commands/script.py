@@ -111,7 +111,7 @@ def read_script(chunks: Iterable[bytes], source: int) -> Iterator[tuple[int, str
     """Yield each command as soon as it is complete, after the number of its first line.
 
     Each of the `chunks` is one read from the descriptor `source`. A fault in any line of a command replaces
-    the whole command. Raises UnreadableError as `split_lines` does.
+    the whole command. Raises UnreadableError as `split_chunks` does.
     """
     lines = _Lines(chunks, source)
     while (first := lines.take()) is not None:

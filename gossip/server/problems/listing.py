@@ -24,7 +24,6 @@ from gossip.core.membership.bindings import CONTRADICTS_CERTIFICATE
 from gossip.core.text import format_count
 from gossip.core.views.models import MemberView
 from gossip.core.wire.health_tags import OTHER_CHECKS, FailingCheck
-from gossip.core.wire.record import check_health_room
 from gossip.server.api import NodeApi, Problem, ProblemSeverity
 from gossip.server.problems.announcements import (
     ANNOUNCED,
@@ -210,9 +209,7 @@ def _describe_outage(outage: Outage, own: MemberView, own_reasons: Mapping[str, 
         kind = "check_failing"
         remedy = _format_remedy(_CHECK_REMEDY)
         summary = outage_text.format_outage(outage._replace(local_reason=own_reasons.get(outage.check, "")))
-        if no_room := check_health_room(own.tags, own.name or ""):
-            summary += f" But {no_room}."
-        elif own.host_id not in outage.scopes:  # otherwise the sentence gives the scope
+        if own.host_id not in outage.scopes:  # otherwise the sentence gives the scope
             summary += " This host is out of service."
     reasons = {view.blacklisted or "" for view in outage.hosts}
     reason = reasons.pop() if kind == "member_dead" and len(reasons) == 1 else ""
@@ -245,7 +242,7 @@ def _find_own_checks(own: MemberView, reasons: Mapping[str, str], wall: float) -
     for name, check in sorted((waiting | failing).items()):
         subject = f"Health check {escape_text(name)}" if name else "A health check"
         why = reasons.get(name) or escape_text(check.why)
-        effect = check_health_room(own.tags, own.name or "") or _describe_effect(check)
+        effect = _describe_effect(check)
         detail = "; ".join(filter(None, [why, effect]))
         since = int(min(wall, check.since))
         if name not in failing and not why:

@@ -78,7 +78,7 @@ def describe_failed_seed(name: str, reason: str, detail: str | None) -> Problem:
     """Describe an entry of `node.join` that leads to no member. The arguments are those of `JoinFailed`."""
     why = _describe_cause(reason, detail)
     summary = f"This node cannot join its seed {escape_text(name)}"
-    remedy = remedies.find_join_remedy(reason)
+    remedy = remedies.find_join_remedy(reason, name)
     if detail == CLOCK_AHEAD:
         remedy = f"set the clocks of both hosts {remedies.SET_CLOCK}"
     return Problem("seed_failing", "warning", name, summary, why, remedy, reason=reason)

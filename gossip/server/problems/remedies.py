@@ -11,6 +11,7 @@ from typing import Final
 
 from gossip.common.util.disk import HUNG
 from gossip.common.util.program import manual_page_reference, operator_command
+from gossip.core.wire.address import DEFAULT_PORT
 
 SET_CLOCK: Final = "with NTP; check `chronyc tracking` or `timedatectl`"
 HIDDEN_SOURCE_REMEDY: Final = "if NAT, a proxy or a sidecar hides source IPs, set gossip.trust_advertised"
@@ -71,8 +72,13 @@ def find_remedy(reason: str) -> str:
     return remedies.get(reason, "")
 
 
-def find_join_remedy(reason: str) -> str:
-    """Return what to do about a seed that failed for `reason`."""
+def find_join_remedy(reason: str, seed: str = "") -> str:
+    """Return what to do about the entry `seed` of `node.join`, which failed for `reason`."""
+    if reason in NETWORK_REASONS and seed.endswith(f":{DEFAULT_PORT}"):  # loading may have added that port
+        return (
+            f"if gossipd has another port there, add it in node.join (a seed without a port is tried at "
+            f"{DEFAULT_PORT}, whatever this node's port); otherwise {find_remedy(reason)}"
+        )
     return (
         find_remedy(reason) or f"check the entry in node.join: {manual_page_reference('TROUBLESHOOTING.md')}"
     )

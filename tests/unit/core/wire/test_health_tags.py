@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.core.text import normalize_text
+from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import (
     FAILING_TAG,
     UNHEALTHY_TAG,
@@ -63,7 +64,6 @@ def test_everything_arrives_if_there_is_room(failing: dict[str, str], drained: s
 
 @pytest.mark.parametrize("room", range(0, 400, 7))
 def test_a_record_stays_valid_and_keeps_the_essentials_whatever_room_there_is(room: int) -> None:
-    """Marking a host as unhealthy takes at least 23 bytes, and as drained 33."""
     services = [FailingCheck(name, 1_800_000_000, "no answer & so on") for name in NAMES]
     for drained in (None, FailingCheck("", 1_800_000_000, "new disk")):
         failure = build_health_failure(services, drained)
@@ -76,8 +76,8 @@ def test_a_record_stays_valid_and_keeps_the_essentials_whatever_room_there_is(ro
         record = sign_record(OWN, 1_800_000_000_000, 1, "web-1", own, "", ED.new_secret(), ED, **more)
         found = parse_record(record.line)
         assert found is not None and found.tags == own and found.health_failure == record.health_failure
-        assert (found.health_failure is not None) == (room >= (23 if drained is None else 33))
-        assert found.health_failure is None or (found.health_failure.drained is None) == (drained is None)
+        assert (found.health_failure.drained is None) == (drained is None)
+        assert len(found.health_failure.failing) + found.health_failure.more_failing == len(NAMES)
         assert found.started_at is not None or room < (23 if drained is None else 33) + 25
 
 
@@ -158,3 +158,28 @@ def test_the_encodings_that_are_tried_grow_no_faster_than_the_checks(scope):
         return sum(map(len, tried))
 
     assert measure_tried_bytes(1000) < 15 * measure_tried_bytes(100)
+
+
+@pytest.mark.parametrize("size", [480, 490, MAX_TAGS_BYTES])
+@pytest.mark.parametrize("kind", ["failing", "starting"])
+def test_peers_learn_of_checks_although_the_tags_fill_the_longest_record(size, kind):
+    checks = [FailingCheck(name, 1_800_000_000, "refused " * 20) for name in NAMES]
+    health = build_health_failure(**{"failing": (), kind: checks})
+    address = Address.parse("[fd00:1111:2222:3333:4444:5555:6666:7777]:65535")
+    tags = {"a": "x" * (size - 2)}
+    record = sign_record(
+        address,
+        10**15 - 1,
+        1,
+        "n" * 64,
+        tags,
+        "",
+        ED.new_secret(),
+        ED,
+        is_leaving=True,
+        health_failure=health,
+    )
+    found = parse_record(record.line)
+    assert found.verify("", ED) and found.tags == tags
+    assert found.health_failure.drained is None
+    assert getattr(found.health_failure, kind)[0].name == NAMES[0]

@@ -126,6 +126,7 @@ def test_command_output(fake_node: FakeNodeApi, line: str, lines: tuple[str, ...
     ("line", "error", "is_misuse"),
     [
         ("set interval_s", "no such setting: interval_s; did you mean gossip.interval_s?", True),
+        ("set node.bind", "no such setting: node.bind; did you mean node.listen?", True),
         ("set intervl 3", "no such setting: intervl; did you mean gossip.interval_s?", True),
         (
             "set gossip.intervals=3",

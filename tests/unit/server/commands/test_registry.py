@@ -247,16 +247,6 @@ def test_change_commands_reach_the_node(fake_node: FakeNodeApi) -> None:
     assert fake_node.own.state == 4
 
 
-def test_drain_fails_if_it_cannot_be_announced(
-    fake_node: FakeNodeApi, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    received: list[str | None] = []
-    monkeypatch.setattr(fake_node, "drain", received.append)
-    result = run_command(fake_node, "drain new disk")
-    assert not result.ok and "the tags leave no room" in str(result.lines[0])
-    assert received == ["new disk", None]
-
-
 def test_ambiguous_port_is_rejected(fake_node: FakeNodeApi) -> None:
     other = Address("10.0.0.2", OWN.port)
     run_command(fake_node, f"block {other}")
