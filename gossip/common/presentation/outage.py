@@ -122,7 +122,7 @@ def group_outages(
     `is_isolated` means that the `alive` hosts may be the partitioned side. The hosts that stopped responding
     together then form the first outage, of the kind PARTITIONED. May yield.
     """
-    problems = sorted(in_slices(problems), key=lambda each: (each.since, each.host.entry.address.sort_key))
+    problems = [*in_slices(problems)]
     if not problems:
         return []
     lost_now = {each.host.host_id for each in in_slices(problems)}
@@ -134,6 +134,8 @@ def group_outages(
     ambiguous_names = find_ambiguous_names((view.name, view.address) for view in in_slices(known.values()))
     live = [view for view in known.values() if not view.tombstone_status]
     census = DomainCensus(live)
+    problems = _count_shared_deaths(problems, census, wall)
+    problems.sort(key=lambda each: (each.since, each.host.entry.address.sort_key))
     outages = []
     partition = _find_partition(problems, wall) if is_isolated else []
     for group in in_slices(_group_problems(problems, partition)):
@@ -177,6 +179,38 @@ def find_ambiguous_names(named: Iterable[tuple[str | None, str]]) -> set[str]:
     return {name for name, number in names.items() if name and number > 1}
 
 
+def _count_shared_deaths(
+    problems: Sequence[HostProblem], census: DomainCensus, wall: float
+) -> list[HostProblem]:
+    """Return the problems, in which a flapping host counts as dead if it went down together with others.
+
+    Suppose that web-1 has just been repaired when its rack loses power. That is its third change, so it is
+    flapping. Reported as such, it would hide the rack, and send the operator to look for a crash loop. Hosts
+    that also began to flap together, as behind a faulty switch, remain one flapping outage. And a host in a
+    crash loop, which is dead half of the time, is not added to the outage of a rack that it is not in.
+    """
+    if not any(each.is_flapping and not each.check for each in problems):
+        return [*problems]
+    dead = {
+        each.host.host_id: each
+        for each in in_slices(problems)
+        if not each.check and each.host.tombstone_status == "dead"
+    }
+    deaths = [HostProblem(each.host, wall - (each.host.tombstone_age_s or 0.0)) for each in dead.values()]
+    shared = {}
+    for group in _group_by_symptom(sorted(deaths, key=lambda each: each.since)):
+        reported = sorted((dead[each.host.host_id] for each in group), key=lambda each: each.since)
+        hosts = [each.host for each in reported]
+        stable = [each.host for each in reported if not each.is_flapping]
+        is_outsider = census.is_whole_domain(stable) and not census.is_whole_domain(hosts)
+        if len(_group_by_symptom(reported)) > 1 and not is_outsider:
+            shared |= {each.host.host_id: each for each in group}
+    return [
+        shared.get(each.host.host_id, each) if each.is_flapping and not each.check else each
+        for each in problems
+    ]
+
+
 def _find_partition(problems: Sequence[HostProblem], wall: float) -> list[HostProblem]:
     """Return the problems that a partition explains, oldest first: the largest recent group of silent hosts.
 
@@ -194,11 +228,7 @@ def _find_partition(problems: Sequence[HostProblem], wall: float) -> list[HostPr
         elif view.tombstone_status is None and not each.is_flapping:  # an alert reports its return
             silent.append(each)
     silent.sort(key=lambda each: each.since)
-    groups: list[list[HostProblem]] = []
-    for each in silent:
-        if not groups or each.since - groups[-1][-1].since >= _GROUP_WINDOW_S:
-            groups.append([])
-        groups[-1].append(each)
+    groups = _group_by_symptom(silent, lambda _: None)
     recent = [group for group in groups if silent[-1].since - group[-1].since < _PARTITION_WINDOW_S]
     return max(reversed(recent), key=len, default=[])
 
@@ -206,21 +236,15 @@ def _find_partition(problems: Sequence[HostProblem], wall: float) -> list[HostPr
 def _group_problems(problems: Sequence[HostProblem], partition: list[HostProblem]) -> list[list[HostProblem]]:
     """Return the problems of each outage, in the order of `group_outages`. `problems` are oldest first."""
     partitioned = {each.host.host_id for each in partition}
-    lost: list[list[HostProblem]] = []
-    latest: dict[object, list[HostProblem]] = {}  # the last group of each symptom
     checks: dict[str, list[HostProblem]] = {}
     for each in in_slices(problems):
         if each.check:
             checks.setdefault(each.check, []).append(each)
-            continue
-        if each.host.host_id in partitioned:
-            continue
-        symptom = _read_symptom(each)
-        group = latest.get(symptom)
-        if group is None or each.since - group[-1].since >= _GROUP_WINDOW_S:
-            group = latest[symptom] = []
-            lost.append(group)
-        group.append(each)
+    lost = _group_by_symptom(
+        each for each in problems if not each.check and each.host.host_id not in partitioned
+    )
+    # A host that begins to flap during an outage must not take the headline from that outage.
+    lost.sort(key=lambda group: group[0].since - _PARTITION_WINDOW_S * group[0].is_flapping)
     if partition:
         lost.append(partition)
     return [*reversed(lost), *sorted(checks.values(), key=len, reverse=True)]
@@ -233,6 +257,22 @@ def _read_symptom(problem: HostProblem) -> object:
     view = problem.host
     is_hung = view.accepts_connections is True
     return view.status == "misbehaving", view.status == "left", view.blacklisted == _REFUSED, is_hung
+
+
+def _group_by_symptom(
+    problems: Iterable[HostProblem], read_symptom: Callable[[HostProblem], object] = _read_symptom
+) -> list[list[HostProblem]]:
+    """Group the problems that began in the same way at about the same time. `problems` are oldest first."""
+    groups: list[list[HostProblem]] = []
+    latest: dict[object, list[HostProblem]] = {}  # the last group of each symptom
+    for each in in_slices(problems):
+        symptom = read_symptom(each)
+        group = latest.get(symptom)
+        if group is None or each.since - group[-1].since >= _GROUP_WINDOW_S:
+            group = latest[symptom] = []
+            groups.append(group)
+        group.append(each)
+    return groups
 
 
 def _classify_outage(outage: Outage) -> OutageKind:
@@ -388,6 +428,10 @@ class DomainCensus:
                 found[domain] = in_domain
                 placed |= {view.host_id for view in in_domain}
         return found
+
+    def is_whole_domain(self, affected: HostViews) -> bool:
+        """Return whether one failure domain contains all the `affected` hosts."""
+        return bool(find_covering_domain(self.find_failure_domains(affected), affected))
 
     def _count_known(self, views: HostViews) -> int:
         return sum(view.host_id in self._domains for view in views)

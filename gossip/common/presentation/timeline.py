@@ -34,6 +34,7 @@ class TimelineLine(Struct, frozen=True):
         number: The id of the line's first history entry.
         at: Its time in Unix seconds.
         who, what: The subject and the predicate of the sentence.
+        what_each: The predicate for any one of the hosts, in the singular.
         about: The `HostId` of each host concerned.
         kind: The `HistoryKind` of the entries, or "undrained" for the end of a drain.
     """
@@ -42,6 +43,7 @@ class TimelineLine(Struct, frozen=True):
     at: int
     who: str
     what: str
+    what_each: str
     about: Sequence[str]
     kind: str
 
@@ -55,8 +57,11 @@ def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -
     past_names = [(each.name, str(each.member)) for each in history.values()]
     groups: list[list[tuple[int, HistoryEntry]]] = []
     for number, each in history.items():
-        if groups and _can_merge(groups[-1][-1][1], each):
-            groups[-1].append((number, each))
+        latest = groups[-1:]
+        if latest and latest[0][0][1].kind == "unsteady":  # it may come between the deaths of one rack
+            latest = groups[-2:]
+        if group := next((group for group in latest if _can_merge(group[-1][1], each)), None):
+            group.append((number, each))
         else:
             groups.append([(number, each)])
     by_id = {str(view.host_id): view for view in in_slices(hosts)}
@@ -72,6 +77,7 @@ def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -
                 f"{each.name} ({address})" if each.name in ambiguous_names else each.name or address
             )
         is_many = len(named) > 1
+        what_each = member_text.format_history_entry(first)
         what = member_text.format_history_entry(first, plural=is_many)
         who = (
             member_text.join_with_and([*named.values()])
@@ -85,11 +91,9 @@ def build_timeline(history: Mapping[int, HistoryEntry], hosts: HostViews = ()) -
             partitioned = f"is unresponsive: no response from {len(named)} hosts"
             if domain:
                 who = capitalize_first(domain)
-                what = partitioned if is_silent else member_text.format_history_entry(first)
+                what = partitioned if is_silent else what_each
         kind = "undrained" if first.undrained else first.kind
-        lines.append(
-            TimelineLine(number=number, at=round(first.at), who=who, what=what, about=[*named], kind=kind)
-        )
+        lines.append(TimelineLine(number, round(first.at), who, what, what_each, [*named], kind))
     return lines
 
 

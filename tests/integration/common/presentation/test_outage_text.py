@@ -185,8 +185,8 @@ WEB = [each for each in range(1, 13) if each not in (3, 4)]
                 *dead(9, flapping_s=32.0, ago_s=32),
                 *dead(7, 8, why="reset", ago_s=31),
             ],
-            f"m9 has been flapping since {member_text.format_utc_clock(WALL - 32)} UTC",
-            [f"Rack b has been dead since {member_text.format_utc_clock(WALL - 33)} UTC: m5, m6, m7, m8."],
+            f"Rack b has been dead since {member_text.format_utc_clock(WALL - 33)} UTC",
+            ["m5, m6, m7, m8.", f"m9 has been flapping since {member_text.format_utc_clock(WALL - 32)} UTC"],
         ),
         (dead(5, why="no gossip"), f"m5 has been dead {T}", ["probe failed: no gossip"]),
         (dead(5, ago_s=90_000), f"m5 has been dead {LONG_AGO}", ["no response"]),
@@ -439,3 +439,40 @@ def test_hung_processes_are_not_blamed_on_the_network(numbers: range) -> None:
     status = "".join(run_command(node, "status").lines)
     assert "restart gossipd" in status and "network" not in status
     assert "gossipd is frozen or hung" in run_command(node, "explain 10.0.0.5:5001").lines[1]
+
+
+@pytest.mark.parametrize("flapping_s", [5.0, 29.0, 200.0])
+def test_a_flapping_host_that_goes_down_with_its_rack_is_part_of_that_outage(
+    monkeypatch: pytest.MonkeyPatch, flapping_s: float
+) -> None:
+    monkeypatch.setattr(show, "time", lambda: WALL)
+    node = Node([*dead(5, ago_s=30, flapping_s=flapping_s), *dead(6, 7, 8, ago_s=30)])
+    expected = f"Rack b has been unresponsive {JUST}"
+    assert summarize_page(node, WALL).headline == f"{expected}."
+    for text in (read_outages_in_status(node), format_alert(node)):
+        assert text.startswith(f"{expected}: m5, m6, m7, m8.") and "flapping" not in text
+
+
+def test_a_flapping_host_is_not_added_to_the_outage_of_another_rack() -> None:
+    node = Node([*dead(9, ago_s=29, flapping_s=29), *dead(5, 6, 7, 8, ago_s=30)])
+    assert summarize_page(node, WALL).headline == f"Rack b has been unresponsive {JUST}."
+    assert "m9 has been flapping" in strip_identity(format_alert(node))
+
+
+def test_a_flapping_host_stays_apart_from_deaths_of_another_time_or_kind() -> None:
+    for others in (dead(6, 7, 8, ago_s=90), dead(6, 7, 8, ago_s=30, why="refused")):
+        assert "m5 has been flapping" in read_outages_in_status(
+            Node([*dead(5, ago_s=30, flapping_s=200), *others])
+        )
+
+
+def test_a_rack_that_flaps_as_a_whole_is_called_flapping() -> None:
+    node = Node(dead(5, 6, 7, 8, ago_s=30, flapping_s=90))
+    assert summarize_page(node, WALL).headline == f"Rack b has been flapping {LATELY}."
+
+
+def test_a_line_about_several_hosts_also_has_the_words_for_one() -> None:
+    entries = [HistoryEntry(WALL, "well", make_host(each).entry.address, after_s=5.0) for each in (1, 5)]
+    (line,) = build_timeline(dict(enumerate(entries)))
+    assert line.what == "are healthy again after a few seconds"
+    assert line.what_each == "is healthy again after a few seconds"
