@@ -27,7 +27,7 @@ from gossip.server.log.logger import EventLog, NodeLog, format_timestamp
 
 _BATCH_S = 0.05
 _CONVERGENCE_POLL_S = 0.25  # how often to check how far a change has spread
-_HEARTBEAT_S = 5.0  # on an idle stream, a heartbeat detects a browser that has disconnected
+_HEARTBEAT_S = 5.0  # on an idle stream; the browser detects a frozen node, and the node a closed browser
 _QUEUED_LINES_MAX = 5000  # per browser
 _HISTORY_LINES_MAX = 40
 _DEBUG_EVENTS_MAX = 50  # per _BATCH_S
@@ -52,11 +52,11 @@ class Viewer:
         self.has_lines.set()
 
     def take(self) -> bytes:
-        """Empty the queue, and return its lines as one server-sent event, or b"" if there were none."""
+        """Empty the queue, and return its lines as one server-sent event. An empty one is a heartbeat."""
         lines = self.lines
         self.lines = []
         self.has_lines.clear()
-        return b"data: [%s]\n\n" % b",".join(line.rstrip(b"\n") for line in lines) if lines else b""
+        return b"data: [%s]\n\n" % b",".join(line.rstrip(b"\n") for line in lines)
 
 
 class EventFeed:
@@ -117,6 +117,7 @@ class EventFeed:
             yield b"retry: 1000\n\n"
             last_spread: ConvergenceView | None = None
             last_distrusted: list[str] = []
+            sent_at = time.monotonic()
             while True:
                 if viewer.is_behind:
                     last_distrusted = []
@@ -136,10 +137,12 @@ class EventFeed:
                 is_spreading = spread is not None and spread.took_s is None
                 if viewer.has_lines.wait(_CONVERGENCE_POLL_S if is_spreading else _HEARTBEAT_S):
                     gevent.sleep(_BATCH_S)
-                    if batch := viewer.take():
-                        yield batch
-                elif not is_spreading:
-                    yield b":\n\n"
+                    if viewer.is_behind:
+                        continue
+                elif is_spreading and time.monotonic() < sent_at + _HEARTBEAT_S:
+                    continue
+                sent_at = time.monotonic()
+                yield viewer.take()
         finally:
             self._viewers.discard(viewer)
             if not self._viewers:

@@ -48,7 +48,7 @@ HEADERS = (
 )
 _NO_PROXY_BUFFERING = ("X-Accel-Buffering", "no")  # otherwise nginx buffers several KiB of the stream
 _LINES_MAX = 2000  # of a raw table
-_HOME_PAGES = {"ring": "index.html", "machines": "machines.html"}  # by query string
+_HOME_PAGES = {"ring": "index.html", "machines": "machines.html"}  # by the first word of the query string
 
 Environ = Mapping[str, Any]
 
@@ -91,7 +91,7 @@ class WebSite:
     def _resource_name(self, environ: Environ) -> str:
         """Return the request's path without `/page/`, or the file name of the home page."""
         default = _HOME_PAGES["ring" if len(self._nodes) > 1 else "machines"]
-        home = _HOME_PAGES.get(environ["QUERY_STRING"], default)
+        home = _HOME_PAGES.get(environ["QUERY_STRING"].partition("&")[0], default)
         return environ["PATH_INFO"].removeprefix("/").removeprefix("page/") or home
 
     def _serve(self, name: str, environ: Environ) -> HttpResponse:

@@ -1,15 +1,13 @@
 // The cluster page. It shows whether all hosts are healthy and, if not, which host has failed, since when and why.
 import { renderChecks, renderStrip } from "./details.js";
+import { Feed, SILENT_S } from "./feed.js";
 import { renderHistoryLine, renderHistory } from "./history.js";
 import { renderServices } from "./services.js";
-import { addressOf, renderRows, refresh, updateRow, updateColumns, view } from "./table.js";
-import { count, duration, byId, formatClock, joinWithAnd, linkTo, makeElement, renderRemedy, typeset, setText, setUnbrokenText } from "./format.js";
+import { addressOf, isFilteredOut, renderRows, refresh, updateRow, updateColumns, view } from "./table.js";
+import { count, duration, byId, formatClock, joinWithAnd, linkTo, linkToPage, makeElement, renderRemedy, typeset, setText, setUnbrokenText } from "./format.js";
 
 const TICK_MS = 1000;
-const SILENT_S = 12; // the node sends a heartbeat every 5 seconds
-const BROKEN_S = 3; // the shorter limit that applies after a connection error
 const FIRST_MESSAGE_MS = 5000;
-const RECONNECT_MS = 2000; // similar to the browser's own reconnection delay
 
 const hosts = new Map(); // by address
 let summary = null; // the cluster's health, in sentences
@@ -18,22 +16,17 @@ let latest = new Map(); // the latest history line of each host
 let own = ""; // the address of the node that serves this page
 let invitation = "";
 let cluster = ""; // the cluster's name, if it has one
-let lastMessage = null; // when the latest message arrived: `at` by the node's clock, `here` by the browser's
-let source = null;
-let triedAt = 0;
-let isBroken = false;
+let lastMessageAt = null; // in Unix seconds, by the node's clock
 let announcedKey = null;
 let problemsKey = "";
 
-const now = () => (lastMessage ? lastMessage.at + Math.min(SILENT_S, (performance.now() - lastMessage.here) / 1000) : Date.now() / 1000);
-const silence = () => (lastMessage ? (performance.now() - lastMessage.here) / 1000 : 0);
+const now = () => (lastMessageAt ? lastMessageAt + Math.min(SILENT_S, feed.silence) : Date.now() / 1000);
 const all = () => [...hosts.values()];
 
 // Receiving. The first message is complete; later ones contain only the differences.
 
 function applyUpdate(update) {
-  lastMessage = { at: update.now, here: performance.now() };
-  isBroken = false;
+  lastMessageAt = update.now;
   own = update.own;
   if (update.invitation) invitation = update.invitation;
   if (!update.machines) return;
@@ -57,26 +50,10 @@ function applyUpdate(update) {
   renderTable();
 }
 
-function connect() {
-  source?.close();
-  source = new EventSource("page/machines");
-  triedAt = performance.now();
-  source.onmessage = (message) => {
-    applyUpdate(JSON.parse(message.data));
-    show();
-  };
-  source.onerror = () => (isBroken = true);
-}
-
-/**
- * Reconnect if necessary. The browser does so by itself, except after an HTTP error such as a proxy’s 502, or when an
- * open connection goes silent, as after a laptop has slept.
- */
-function keepConnected() {
-  const waited = performance.now() - triedAt;
-  const isClosed = source.readyState === EventSource.CLOSED;
-  if ((isClosed && waited > RECONNECT_MS) || Math.min(silence(), waited / 1000) > SILENT_S) connect();
-}
+const feed = new Feed("page/machines", (update) => {
+  applyUpdate(update);
+  show();
+});
 
 // The views of the other members. They are polled when the set of unhealthy hosts changes, and on request.
 
@@ -109,7 +86,7 @@ async function pollPeers() {
     const line = before.get(address);
     if (line?.about.length === 1 && WITNESSED.includes(line.kind)) confirmations.set(line.number, number);
   }
-  setText(byId("differences"), typeset(answer.lines.join(" ")));
+  setText(byId("differences"), `At ${formatClock(now())} UTC: ${typeset(answer.lines.join(" "))}`);
   renderHistory(lines, hosts, confirmationsOf, now());
   renderTable();
 }
@@ -157,7 +134,7 @@ function showSummary({ headline, detail, title, isUnhealthy = false, ...rest }, 
 
 function show() {
   setText(byId("clock"), `${formatClock(now())} UTC`);
-  if (!lastMessage) return;
+  if (!lastMessageAt) return;
   const me = hosts.get(own);
   setText(byId("cluster"), cluster ? `Cluster ${cluster}` : "gossipd");
   setText(byId("from"), `, as seen from ${me.name}`);
@@ -170,12 +147,14 @@ function show() {
   const seen = isAlone
     ? { ...summary, headline: "No other host has joined yet.", detail: [], title: "No peers" }
     : { ...summary, isUnhealthy: summary.is_ill };
-  const isStale = silence() > (isBroken ? BROKEN_S : SILENT_S); // a stale page must never claim that all hosts are healthy
-  document.body.classList.toggle("lost", isStale);
-  if (isStale) {
-    const before = `${me.name}, which serves this page, is not responding. Last status, at ${formatClock(lastMessage.at)} UTC: “${seen.headline}”`;
+  view.isStale = feed.isStale; // a stale page must never claim that all hosts are healthy
+  document.body.classList.toggle("lost", view.isStale);
+  if (view.isStale) {
+    const lastAt = `${formatClock(lastMessageAt)} UTC`;
+    setText(byId("stale"), `Out of date: ${me.name} has not responded since ${lastAt}.`);
+    const before = `${me.name}, which serves this page, is not responding. Last status, at ${lastAt}: “${seen.headline}”`;
     const detail = [before, "Check the web UI of another host."];
-    showSummary({ headline: `No updates for ${duration(silence())}.`, detail, title: "No updates", isUnhealthy: true }, "lost");
+    showSummary({ headline: `No updates for ${duration(feed.silence)}.`, detail, title: "No updates", isUnhealthy: true }, "lost");
   } else {
     const unhealthy = all().filter((each) => each.is_ill);
     showSummary(seen, isAlone ? "alone" : summary.title + unhealthy.map((each) => each.name + each.health).sort().join());
@@ -218,23 +197,57 @@ const renderTable = () => renderRows(all(), (host) => updateRow(host, latest.get
 
 function choose(what) {
   Object.assign(view, what);
-  if (lastMessage) renderTable();
+  if (lastMessageAt) renderTable();
 }
 
-/** Expand a host, or none for "". The selection goes into the URL, so that it can be shared. */
-function expandHost(address) {
-  history.pushState(null, "", address ? linkTo(address) : location.pathname + location.search);
-  followHash();
+// The URL holds the filter, the grouping, the order and the expanded host, so that they survive a reload and can be shared.
+
+/** Return the query string for the table's settings. It names the page, because the demo's home page is the ring. */
+function formatQuery(filterText) {
+  const settings = { filter: filterText, group: view.group, sort: view.sort, reverse: view.isReversed ? "yes" : "" };
+  const given = Object.entries(settings).filter(([, value]) => value);
+  return ["?machines", ...given.map(([name, value]) => `${name}=${encodeURIComponent(value)}`)].join("&");
 }
 
-function followHash() {
-  choose({ open: decodeURIComponent(location.hash.slice(1)) });
+/** Return the host that a URL's fragment names, or "" if the fragment is malformed. */
+function parseHash(hash) {
+  try {
+    return decodeURIComponent(hash.slice(1));
+  } catch {
+    return "";
+  }
+}
+
+const splitTerms = (text) => text.toLowerCase().split(/\s+/).filter(Boolean);
+const updateRingLinks = () => document.querySelectorAll("a[href*='?ring']").forEach((link) => (link.search = linkToPage("ring")));
+
+function followUrl() {
+  const query = new URLSearchParams(location.search);
+  const read = (name) => query.get(name) ?? "";
+  byId("filter").value = read("filter");
+  if (read("filter") || read("group")) document.body.classList.add("all"); // a narrow window would hide the controls
+  choose({ terms: splitTerms(read("filter")), group: read("group"), sort: read("sort"), isReversed: query.has("reverse"), open: parseHash(location.hash) });
+  updateRingLinks();
   byId(view.open)?.scrollIntoView({ block: "nearest" });
+}
+
+/** Change the table's settings, without a new entry in the browser's history. */
+function changeSettings(what) {
+  choose(what);
+  history.replaceState(null, "", formatQuery(byId("filter").value) + location.hash);
+  updateRingLinks();
+}
+
+/** Expand a host, or none for "". A filter that hides the host is cleared, and the Back button restores it. */
+function expandHost(address) {
+  const query = isFilteredOut(all(), address) ? formatQuery("") : location.search;
+  history.pushState(null, "", location.pathname + query + (address && linkTo(address)));
+  followUrl();
 }
 
 function filter(text) {
   byId("filter").value = text;
-  choose({ terms: text.toLowerCase().split(/\s+/).filter(Boolean) });
+  changeSettings({ terms: splitTerms(text) });
 }
 
 /** Move the focus by `by` rows. */
@@ -264,14 +277,14 @@ addEventListener("click", (event) => {
   const row = event.target.closest("tbody tr[id]");
   if (event.ctrlKey || event.metaKey || !(link || row) || (!link && String(getSelection()))) return;
   event.preventDefault();
-  const address = link ? decodeURIComponent(link.hash.slice(1)) : row.id;
+  const address = link ? parseHash(link.hash) : row.id;
   expandHost(row && address === view.open ? "" : address);
 });
 
-addEventListener("popstate", followHash);
+addEventListener("popstate", followUrl);
 byId("table").tHead.onclick = ({ target }) => {
   const { column } = target.dataset;
-  if (column) choose({ sort: column, isReversed: view.sort === column && !view.isReversed });
+  if (column) changeSettings({ sort: column, isReversed: view.sort === column && !view.isReversed });
 };
 byId("ask").onclick = pollPeers;
 byId("filter").oninput = (event) => filter(event.target.value);
@@ -279,16 +292,15 @@ byId("controls").onsubmit = (event) => {
   event.preventDefault();
   step(1);
 };
-byId("group").onchange = (event) => choose({ group: event.target.value });
+byId("group").onchange = (event) => changeSettings({ group: event.target.value });
 byId("all").onclick = () => {
   document.body.classList.toggle("all");
   choose({});
 };
 
-view.open = decodeURIComponent(location.hash.slice(1));
-connect();
+followUrl();
 setInterval(() => {
-  keepConnected();
+  feed.keepConnected();
   show();
 }, TICK_MS);
-setTimeout(() => lastMessage || setText(byId("detail"), `${location.host} has not responded yet. Check that gossipd is running there.`), FIRST_MESSAGE_MS);
+setTimeout(() => lastMessageAt || setText(byId("detail"), `${location.host} has not responded yet. Check that gossipd is running there.`), FIRST_MESSAGE_MS);

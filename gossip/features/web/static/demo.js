@@ -1,11 +1,11 @@
 // The demo's additions to the cluster page: buttons that inject faults, and the resulting alerts.
-import { byId, formatClock, makeElement, setText } from "./format.js";
+import { byId, formatClock, linkToPage, makeElement, setText } from "./format.js";
 
 const POLL_MS = 1000;
 const BUTTONS_MAX = 12; // per row; the shell can reach the other nodes
 // Clicking a host replaces the token in the URL fragment with the host's address, so store the token.
 const fragment = location.hash.slice(1);
-if (fragment && !fragment.includes(":")) sessionStorage.setItem("token", fragment);
+if (/^[\w-]+$/.test(fragment)) sessionStorage.setItem("token", fragment);
 const token = sessionStorage.getItem("token");
 
 const ROWS = [
@@ -15,6 +15,7 @@ const ROWS = [
 ];
 
 let stage = null;
+let refusedIn = ""; // the result of `describeFaults` when an action last failed
 const buttons = new Map(); // by row and name
 
 async function request(path, options) {
@@ -22,23 +23,30 @@ async function request(path, options) {
   return response ?? { ok: false, text: () => "The demo is not responding. Check that it is still running." };
 }
 
+const describeFaults = () => JSON.stringify([stage.nodes, stage.racks]);
+
 async function act([name, parameters]) {
   const response = await request(`do/${name}?${new URLSearchParams(parameters)}`, { method: "POST", headers: { Authorization: `Bearer ${token}` } });
-  setText(byId("trouble"), response.ok ? "" : await response.text());
+  const refusal = response.ok ? "" : await response.text();
   await refresh();
+  refusedIn = describeFaults();
+  setText(byId("trouble"), refusal);
 }
 
 function buttonOf(row, { name }) {
   const key = `${row.title} ${name}`;
   if (!buttons.has(key)) {
     const made = makeElement("button", { type: "button" });
-    made.onclick = () => act(row.act(stage[row.things].find((each) => each.name === name)));
+    made.onclick = ({ detail: clicks }) => {
+      if (clicks < 2) act(row.act(stage[row.things].find((each) => each.name === name))); // a double click would undo itself
+    };
     buttons.set(key, made);
   }
   return buttons.get(key);
 }
 
 function show() {
+  if (describeFaults() !== refusedIn) setText(byId("trouble"), "");
   ROWS.forEach((row, index) => {
     const things = stage[row.things].slice(0, BUTTONS_MAX);
     const line = byId("demo").querySelectorAll("dd")[index];
@@ -71,14 +79,14 @@ async function refresh() {
 }
 
 function build() {
-  const links = [["?ring", "Ring view: gossip and attacks"], ["?lesson", "Lesson: how gossip works"]];
+  const links = [[`${linkToPage("ring")}#${token}`, "Ring view: gossip and attacks"], ["?lesson", "Lesson: how gossip works"]];
   const acts = makeElement("dl", { class: "acts" }, ...ROWS.flatMap(({ title }) => [makeElement("dt", {}, title), makeElement("dd")]));
   const chat = makeElement("section", { "aria-label": "Alerts" }, makeElement("h2", {}, "Alerts your team would receive"),
     makeElement("p", { id: "silence", class: "soft" }, "No alerts yet. Each outage sends one alert, about 10 seconds after a kill or partition and about 5 seconds after a health check fails."),
-    makeElement("ol", { id: "messages", "aria-live": "polite" }));
+    makeElement("ol", { id: "messages", tabindex: 0, "aria-live": "polite" }));
   document.querySelector("header").after(makeElement("section", { id: "demo", "aria-label": "Break something" },
     makeElement("div", {}, makeElement("h2", {}, "Break something ", makeElement("small", {}, "peers detect a lost host in about 6 seconds")), acts, makeElement("p", { id: "trouble", role: "alert" })), chat,
-    makeElement("nav", {}, ...links.map(([to, text]) => makeElement("a", { href: `${to}${to === "?ring" ? `#${token}` : ""}` }, text)))));
+    makeElement("nav", {}, ...links.map(([to, text]) => makeElement("a", { href: to }, text)))));
   ring.remove();
 }
 

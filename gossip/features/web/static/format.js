@@ -10,6 +10,8 @@ export const formatNumber = (value) => value.toLocaleString("en");
 export const count = (value, unit) => `${formatNumber(value)} ${unit}${value === 1 ? "" : "s"}`;
 export const joinWithAnd = (words) => (words.length < 2 ? words.join() : `${words.slice(0, -1).join(", ")} and ${words.at(-1)}`);
 export const linkTo = (hostId) => `#${encodeURI(hostId)}`;
+/** Return the link to the page "ring" or "machines", with the settings of the table that are in the current URL. */
+export const linkToPage = (page) => [`?${page}`, ...location.search.slice(1).split("&").filter((part) => part.includes("="))].join("&");
 export const formatClock = (at) => new Date(at * 1000).toISOString().slice(11, 16);
 
 /** Replace the ASCII apostrophes in the node's text with typographic ones. */
@@ -53,6 +55,19 @@ export function makeElement(tag, attributes = {}, ...children) {
   for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, value);
   element.append(...children);
   return element;
+}
+
+/**
+ * Replace an element's children, and keep the keyboard's focus. If the focused element is not among the new ones, the
+ * focus goes to the one with the same `data-key`, or else to a link with the same target.
+ */
+export function replaceKeepingFocus(element, children) {
+  const focused = document.activeElement;
+  const hadFocus = element.contains(focused);
+  element.replaceChildren(...children);
+  if (!hadFocus) return;
+  const findSame = (name) => [...element.querySelectorAll(`[${name}]`)].find((each) => each.getAttribute(name) === focused.getAttribute(name));
+  (focused.isConnected ? focused : findSame("data-key") ?? findSame("href"))?.focus({ preventScroll: true });
 }
 
 /** Set an element's text only if it differs, to avoid needless layout. */

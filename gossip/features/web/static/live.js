@@ -1,5 +1,7 @@
 // The ring page. It feeds the event stream of running nodes into a State and draws that State. A replay is the same
 // page with an embedded log, which a ReplayPlayer plays instead.
+import { Feed } from "./feed.js";
+import { formatClock, linkToPage } from "./format.js";
 import { drawGrid, pairAt } from "./grid.js";
 import { Timeline, describeEntry } from "./timeline.js";
 import { LivePlayer } from "./live_player.js";
@@ -9,7 +11,7 @@ import { MEMBER_STATUSES, visible } from "./state.js";
 import { theme } from "./theme.js";
 import { utc } from "./time.js";
 
-const RECONNECT_MS = 2000; // similar to the browser's own reconnection delay
+const TICK_MS = 1000;
 const RENDER_MS = 80; // minimum interval between text updates
 const REPORT_MS = 2000; // the selected member's report also changes without a log line, as when a strike expires
 const TEXT_WIDTH = 240; // pixels needed by the text in the centre of the ring
@@ -40,6 +42,7 @@ let chosenAddress = null; // kept even while the member is absent from the state
 let chosen = null;
 let reportKey = ""; // identifies the member report that was requested last
 let pointed = null;
+let isStale = false; // the node is not responding, so the page shows only the last known state
 let last = performance.now();
 const report = (line, seen) => timeline.handleLine(line, seen);
 const log = $("log");
@@ -48,27 +51,34 @@ let { state } = player;
 const now = () => Date.now() / 1000;
 
 $("machines").hidden = Boolean(log);
+$("machines").search = linkToPage("machines");
 $("machines").hash = token;
 
 // Receiving events.
 
-if (!log) connect();
+const feed = log ? null : new Feed("page/events", handleLines);
 
-function connect() {
-  const source = new EventSource("page/events");
-  source.onmessage = (message) => player.put(JSON.parse(message.data), now());
-  source.onopen = () => {
-    // The server sends new snapshots first. The old state may be stale.
+function handleLines(lines, isFirst) {
+  if (isFirst) { // the node sends new snapshots
     timeline = new Timeline();
     player.restart();
-    showProblem("");
-  };
-  source.onerror = () => {
-    showProblem("The node is not responding. This page will reconnect automatically.");
-    // The browser reconnects by itself, except after an HTTP error such as a proxy’s 502.
-    if (source.readyState === EventSource.CLOSED) setTimeout(connect, RECONNECT_MS);
-  };
+  }
+  player.put(lines, now());
 }
+
+function checkFeed() {
+  feed.keepConnected();
+  if (feed.isStale === isStale) return;
+  isStale = feed.isStale;
+  renderedKey = "";
+  document.body.classList.toggle("lost", isStale);
+  $("stale").hidden = !isStale;
+  $("stale").textContent = `Out of date: the node has not responded since ${formatClock(now() - feed.silence)} UTC. This page will reconnect automatically.`;
+}
+
+if (feed) setInterval(checkFeed, TICK_MS);
+
+const markIfStale = (text) => (isStale ? `Last known: ${text}` : text);
 
 function showProblem(problem) {
   $("problem").textContent = problem;
@@ -117,9 +127,9 @@ function renderText() {
   if (statuses.misbehaving) parts.push(`${statuses.misbehaving} blacklisted`);
   if (statuses.invented) parts.push(`${formatNumber(statuses.invented)} invented`);
   if (state.trust === "hearsay") parts.push("trusting hearsay");
-  $("summary").textContent = parts.join(" · ");
+  $("summary").textContent = markIfStale(parts.join(" · "));
   if (state.observer) $("title").textContent = state.logCount > 1 ? `gossipd ${log ? "replay" : "demo"}` : visible(state.observer.name) || state.observer.address;
-  document.title = `${$("title").textContent}: ${parts[0]}`;
+  document.title = `${$("title").textContent}: ${isStale ? "No updates" : parts[0]}`;
   renderChange(here);
   renderTimeline();
   renderMember();
@@ -132,9 +142,9 @@ function renderText() {
 function renderChange(here) {
   $("cluster").classList.toggle("full", innerDiameter($("ring")) < TEXT_WIDTH);
   const { change } = state;
-  if (!change?.of || !change.subject.runs) {
+  if (isStale || !change?.of || !change.subject.runs) {
     $("change").textContent = "";
-    $("known").textContent = count(here, "member", "members");
+    $("known").textContent = isStale ? "No updates" : count(here, "member", "members");
     $("took").textContent = "";
     return;
   }
@@ -160,7 +170,7 @@ function renderBeliefs() {
   const parts = [`${formatNumber(right)} of ${formatNumber(all)} entries are correct`];
   if (wrong) parts.push(`${formatNumber(wrong)} wrong`);
   if (late) parts.push(`${formatNumber(late)} out of date`);
-  $("tally").textContent = parts.join(", ");
+  $("tally").textContent = markIfStale(parts.join(", "));
   drawGrid(state, $("grid"), chosen);
 }
 
@@ -200,7 +210,7 @@ function renderMember() {
   let sentence = isHere && digit !== null ? `In state ${digit}, ${STATUS[status]}` : STATUS[status];
   if (status === "misbehaving" && chosen.hasLog) sentence += chosen.strategy ? ", and still lying" : ", but honest now";
   $("member-name").textContent = chosen.name ? `${visible(chosen.name)} ${chosen.address}` : chosen.address;
-  $("member-status").textContent = sentence[0].toUpperCase() + sentence.slice(1);
+  $("member-status").textContent = markIfStale(sentence[0].toUpperCase() + sentence.slice(1));
   $("chosen-text").textContent = `${visible(chosen.name) || chosen.address}: ${sentence}`;
   $("member-tags").replaceChildren(...Object.entries(chosen.tags).map(([tag, value]) => element("span", `${tag}=${value}`)));
   $("read").hidden = Boolean(log);
@@ -245,7 +255,7 @@ async function showMemberReport() {
   $("story").replaceChildren(...texts.map((text) => element("li", text)));
 }
 
-if (!log) setInterval(() => (reportKey = renderedKey = ""), REPORT_MS);
+if (!log) setInterval(() => isStale || (reportKey = renderedKey = ""), REPORT_MS); // a frozen node would collect requests
 
 /** Show the selected member's raw table, with the observer's own belief beside each row. */
 async function readTable() {
@@ -314,9 +324,10 @@ for (let digit = 0; digit < 10; digit++) {
   button.onclick = () => act("state", { node: chosen.address, state: digit });
   $("digits").append(button);
 }
-$("life").onclick = () => act(chosen.runs ? "kill" : "revive", { node: chosen.address });
+const ignoreDoubleClick = (toggle) => ({ detail: clicks }) => void (clicks < 2 && toggle());
+$("life").onclick = ignoreDoubleClick(() => act(chosen.runs ? "kill" : "revive", { node: chosen.address }));
 $("attack").onchange = () => act("lie", { node: chosen.address, strategy: $("attack").value });
-$("cut").onclick = () => act("cut", { on: state.partitioned.size ? "no" : "yes" });
+$("cut").onclick = ignoreDoubleClick(() => act("cut", { on: state.partitioned.size ? "no" : "yes" }));
 $("pace").onchange = () => act("pace", { interval_s: $("pace").value });
 $("slow").onchange = () => (player.isSlow = $("slow").checked);
 $("read").onclick = readTable;

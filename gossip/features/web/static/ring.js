@@ -8,7 +8,7 @@ const TAU = 2 * Math.PI;
 const FLIGHT_S = 0.25; // minimum duration of a flight's animation
 const GAP_MAX = 46; // pixels between neighbours on the ring
 const GAP_MIN = 7;
-const LABEL_RADIUS_MIN = 110; // pixels; a smaller ring has no room for labels
+const LABEL_RADIUS_MIN = 110; // pixels; a smaller ring has no room for labels beside it
 const LABEL_MAX = 18; // characters
 const LABEL_GAP = 15; // with a smaller gap, only the selected member has a label
 const INNER = 0.45; // the innermost radius as a fraction of the outermost
@@ -41,18 +41,27 @@ export function layout(nodes, width, height, measure) {
       return [node, { angle: turned, x: width / 2 + radius * Math.cos(turned), y: height / 2 + radius * Math.sin(turned) }];
     }),
   );
-  return { places, size: Math.min(15, gap * 0.36), hasLabels: hasLabels && rings.length === 1, inner: rings.at(-1).radius, outer, width, height };
+  return { places, size: Math.min(15, gap * 0.36), hasLabels: hasLabels && rings.length === 1, isOneRing: rings.length === 1, inner: rings.at(-1).radius, outer, width, height };
 }
 
-/** Return a label's centre: outside the ring if all labels fit, else above or below the member. */
-function labelPlace({ size, hasLabels, width }, { x, y, angle }, textWidth) {
+/**
+ * Return the possible centres of a label, the best first. That is outside the ring if all labels fit there. Otherwise,
+ * as on a phone, it is above or below the member, or else towards the centre.
+ */
+function listLabelPlaces({ size, hasLabels, width }, { x, y, angle }, textWidth) {
   const [cos, sin] = [Math.cos(angle), Math.sin(angle)];
-  if (hasLabels) {
-    const side = Math.abs(cos) < 0.05 ? 0 : Math.sign(cos);
-    return { x: x + cos * (size + 8) + (side * textWidth) / 2, y: y + sin * (size + 10), textWidth };
-  }
+  const side = Math.abs(cos) < 0.05 ? 0 : Math.sign(cos);
+  const beside = (direction) => ({ x: x + direction * (cos * (size + 8) + (side * textWidth) / 2), y: y + direction * sin * (size + 10), textWidth });
+  if (hasLabels) return [beside(1)];
   const inside = Math.max(textWidth / 2 + 3, Math.min(width - textWidth / 2 - 3, x));
-  return { x: inside, y: y + (sin < 0 ? -1 : 1) * (size + 12), textWidth };
+  return [{ x: inside, y: y + (sin < 0 ? -1 : 1) * (size + 12), textWidth }, beside(-1)];
+}
+
+/** Return whether a label would overlap one of `labels`, or a member. */
+function isCrowded({ places, size, hasLabels }, label, labels) {
+  const overlaps = ({ x, y }, width, height) => Math.abs(label.x - x) < (label.textWidth + width) / 2 + 4 && Math.abs(label.y - y) < (13 + height) / 2;
+  if (labels.some((other) => overlaps(other, other.textWidth, 13))) return true;
+  return !hasLabels && [...places.values()].some((place) => overlaps(place, 1.6 * size, 1.6 * size));
 }
 
 /** Return the rings as {radius, slots}: one ring if the gap is wide, else as many as fit down to INNER. */
@@ -166,7 +175,7 @@ class Ring {
   }
 
   drawMembers(ctx, state, colours, chosen, pointed) {
-    const { places, size, hasLabels, outer, width, height } = this.plan;
+    const { places, size, hasLabels, isOneRing, outer, width, height } = this.plan;
     if (hasLabels) {
       ctx.strokeStyle = colours.line;
       ctx.lineWidth = 1;
@@ -186,12 +195,12 @@ class Ring {
     ctx.font = `12px ${colours.font}`;
     const marked = [chosen, pointed].filter((node) => places.has(node));
     const labels = []; // the labels drawn so far: {x, y, textWidth}
-    for (const node of new Set([...marked, ...(hasLabels ? places.keys() : [])])) {
+    for (const node of new Set([...marked, ...(isOneRing ? places.keys() : [])])) {
       const text = labelOf(state, node);
-      const label = labelPlace(this.plan, places.get(node), ctx.measureText(text).width);
+      const candidates = listLabelPlaces(this.plan, places.get(node), ctx.measureText(text).width);
       const isMarked = marked.includes(node);
-      const isOver = (other) => Math.abs(label.x - other.x) < (label.textWidth + other.textWidth) / 2 + 4 && Math.abs(label.y - other.y) < 13;
-      if (!isMarked && labels.some(isOver)) continue; // shown when the pointer is on the member
+      const label = candidates.find((each) => !isCrowded(this.plan, each, labels)) ?? (isMarked && candidates[0]);
+      if (!label) continue; // shown when the pointer is on the member
       labels.push(label);
       ctx.fillStyle = isMarked ? colours.ink : colours.soft;
       if (isMarked) {

@@ -1,5 +1,5 @@
 // The table of hosts, with sorting, grouping and filtering. Unhealthy hosts are always on top.
-import { MINUTE, count, byId, groupBy, healthWithDuration, linkTo, makeElement, formatNumber, typeset, setText } from "./format.js";
+import { MINUTE, count, byId, groupBy, healthWithDuration, linkTo, makeElement, formatNumber, replaceKeepingFocus, typeset, setText } from "./format.js";
 import { selectHosts } from "./selector.js";
 
 const FIELDS = ["name", "health", "address", "state", "note"]; // all other columns are tags
@@ -8,7 +8,7 @@ const ROWS = 500; // more rows are not useful, and a browser needs seconds to la
 const LOSSES = ["dead", "cut off", "silent", "shut out", "absent", "missing"]; // the health of hosts that are gone
 const compareNatural = new Intl.Collator("en", { numeric: true }).compare; // sorts web-2 before web-10
 
-export const view = { sort: "", isReversed: false, group: "", terms: [], open: "" };
+export const view = { sort: "", isReversed: false, group: "", terms: [], open: "", isStale: false };
 const rows = new Map(); // by address
 let columns = [];
 let listedHosts = []; // the hosts that have a row in the table
@@ -51,8 +51,7 @@ export function updateColumns(hosts) {
   columns = needed;
   rows.clear();
   const tags = columns.filter((column) => !FIELDS.includes(column));
-  if (!tags.includes(view.group)) view.group = "";
-  const options = tags.map((tag) => makeElement("option", tag === view.group ? { selected: "" } : {}, tag));
+  const options = tags.map((tag) => makeElement("option", {}, tag));
   byId("group").replaceChildren(makeElement("option", { value: "" }, "nothing"), ...options);
   byId("group").parentElement.hidden = !tags.length;
   table.tHead.rows[0].replaceChildren(
@@ -73,7 +72,8 @@ export function updateRow(host, latest, now) {
   if (!rows.has(host.address)) rows.set(host.address, makeRow(host));
   const row = rows.get(host.address);
   const isNew = Boolean(latest) && now - latest.at < MINUTE;
-  const texts = { __proto__: null, health: healthWithDuration(host, now), note: typeset(host.note || (isNew ? latest.what : "")) };
+  const health = view.isStale ? `last known: ${host.health_text}` : healthWithDuration(host, now);
+  const texts = { __proto__: null, health, note: typeset(host.note || (isNew ? latest.what_each : "")) };
   const key = [texts.health, texts.note, isNew, view.open === host.address].join("\n");
   if (row.renderedHost === host && row.key === key) return row; // the common case, which must be fast for 1,000 rows
   Object.assign(row, { renderedHost: host, key });
@@ -90,11 +90,11 @@ export function updateRow(host, latest, now) {
   return row;
 }
 
-function groupHeader(value, members) {
+function groupHeader(tag, value, members) {
   const inService = members.filter((each) => each.is_in_service).length;
   const all = count(members.length, "host");
   const state = makeElement("small", {}, inService < members.length ? `${formatNumber(inService)} of ${all} in service` : all);
-  return makeElement("tr", { class: "group", role: "row" }, makeElement("th", { role: "rowheader" }, `${view.group} ${value || "–"} `, state));
+  return makeElement("tr", { class: "group", role: "row" }, makeElement("th", { role: "rowheader" }, `${tag} ${value || "–"} `, state));
 }
 
 /** Order lost hosts by their claim to a row: the latest first, but the overdue and missing ones after all that died. */
@@ -118,6 +118,12 @@ function overflowRow(left) {
   return left ? [makeElement("tr", { class: "more", role: "row" }, makeElement("td", { role: "cell", class: "soft" }, `and ${formatNumber(left)} more; use the filter to find them`))] : [];
 }
 
+/** Return whether the filter hides a host that would otherwise be in the table. */
+export function isFilteredOut(hosts, address) {
+  const hasAddress = (host) => host.address === address;
+  return hosts.some(hasAddress) && !selectHosts(hosts, view.terms).some(hasAddress);
+}
+
 /** Call `row` for each listed host, to update the rows in place. */
 export const refresh = (row) => listedHosts.forEach(row);
 
@@ -127,21 +133,21 @@ export const refresh = (row) => listedHosts.forEach(row);
  */
 export function renderRows(hosts, row, renderDetails) {
   const chosen = selectHosts(hosts, view.terms).sort(compareRows);
-  const groups = [...groupBy(chosen, (host) => tagOf(host, view.group))];
+  const tag = columns.includes(view.group) && !FIELDS.includes(view.group) ? view.group : ""; // the URL may name any
+  if (byId("group").value !== tag) byId("group").value = tag;
+  const groups = [...groupBy(chosen, (host) => tagOf(host, tag))];
   listedHosts = [];
   const wanted = groups.sort(([a, some], [b, others]) => some[0].rank - others[0].rank || compareNatural(a, b)).map(([value, members]) => {
     const some = visibleMembers(members, Math.ceil(ROWS / groups.length));
     listedHosts.push(...some);
     return [
-      ...(view.group ? [groupHeader(value, members)] : []),
+      ...(tag ? [groupHeader(tag, value, members)] : []),
       ...some.flatMap((host) => [row(host), ...(host.address === view.open ? [renderDetails(host)] : [])]),
       ...overflowRow(members.length - some.length),
     ];
   });
-  const focused = document.activeElement;
   const table = byId("table");
-  table.replaceChildren(table.tHead, ...wanted.map((some) => makeElement("tbody", { role: "rowgroup" }, ...some)));
-  if (focused !== document.activeElement) focused.focus({ preventScroll: true });
+  replaceKeepingFocus(table, [table.tHead, ...wanted.map((some) => makeElement("tbody", { role: "rowgroup" }, ...some))]);
   [...table.tHead.rows[0].cells].forEach((head, index) => {
     if (columns[index] === view.sort) head.setAttribute("aria-sort", view.isReversed ? "descending" : "ascending");
     else head.removeAttribute("aria-sort");

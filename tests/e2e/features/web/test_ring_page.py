@@ -429,6 +429,10 @@ def test_labels_do_not_overlap(demo: Demo) -> None:
         assert abs(x - other_x) > (wide + other_wide) / 2 or abs(y - other_y) > 12
 
 
-def test_a_phone_shows_the_whole_label(demo: Demo) -> None:
-    ((x, _, wide),) = labels(demo.page, 12, 358, 358, 3)
-    assert wide / 2 <= x <= 358 - wide / 2
+@pytest.mark.parametrize("count", [5, 8, 12, 40])
+def test_a_phone_shows_whole_labels_as_far_as_they_fit(demo: Demo, count: int) -> None:
+    found = labels(demo.page, count, 358, 358, 3)
+    assert len(found) >= min(count, 8)
+    assert all(wide / 2 <= x <= 358 - wide / 2 for x, _, wide in found)
+    for (x, y, wide), (other_x, other_y, other_wide) in combinations(found, 2):
+        assert abs(x - other_x) > (wide + other_wide) / 2 or abs(y - other_y) > 12

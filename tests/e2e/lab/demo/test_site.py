@@ -134,6 +134,29 @@ def test_the_shell_and_the_page_do_the_same(visitor: Visitor) -> None:
     visitor.click("heal rack c")
 
 
+def test_a_double_click_acts_once_and_a_refusal_ends_with_its_cause(visitor: Visitor) -> None:
+    page = visitor.page
+    page.get_by_role("button", name="Kill web-1", exact=True).dblclick()
+    expect(page.get_by_role("button", name="revive web-1")).to_be_visible(timeout=1000 * DEADLINE_S)
+    assert page.inner_text("#trouble") == ""
+    page.route("**/do/revive?*", lambda route: route.fulfill(status=409, body="no"), times=1)
+    visitor.click("revive web-1")
+    visitor.reads("#trouble", "^no$")
+    visitor.terminal.type("revive web-1\r")
+    visitor.reads("#trouble", "^$")
+    visitor.problems[:] = [each for each in visitor.problems if "409" not in each]
+
+
+def test_many_alerts_leave_the_hosts_in_view(visitor: Visitor, browser: Browser) -> None:
+    alerts = [{"at": 0, "text": f"web-{number} has been dead. " * 5} for number in range(20)]
+    stage = {"nodes": [{"name": "web-1", "runs": True}], "racks": [], "messages": alerts}
+    with browser.new_page(viewport={"width": 1280, "height": 800}) as page:
+        page.route("**/page/stage", lambda route: route.fulfill(json=stage))
+        page.goto(visitor.url)
+        expect(page.locator("#messages li")).to_have_count(20, timeout=1000 * DEADLINE_S)
+        expect(page.locator("tbody tr[id]").first).to_be_in_viewport(timeout=1000 * DEADLINE_S)
+
+
 def test_the_ring_and_the_lesson_are_a_click_away(visitor: Visitor) -> None:
     page = visitor.page
     page.click("text=Ring view")

@@ -160,6 +160,12 @@ def test_a_browser_gets_the_history_from_before_it_connected() -> None:
     assert picture["event"] == "picture"
 
 
+def test_an_idle_ring_gets_a_heartbeat_that_its_script_can_see(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(event_feed, "_HEARTBEAT_S", 0.0)
+    batches = event_feed.EventFeed([FakeNodeApi()]).stream()
+    assert b"data: []\n\n" in islice(batches, 5)
+
+
 def test_a_slow_browser_loses_lines_and_gets_a_new_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(event_feed, "_QUEUED_LINES_MAX", 3)
     node = FakeNodeApi()
