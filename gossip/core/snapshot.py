@@ -81,11 +81,13 @@ class CheckState(Struct, frozen=True):
         starting: The health checks that are starting.
         abandoned: For the address of a former member, the digests of its abandoned fallback checks.
         problems: The problems that the node announces.
+        awaited: The name of a problem, and a host that has left and whose return would end that problem.
     """
 
     starting: frozenset[str] = frozenset()
     abandoned: Mapping[str, frozenset[str]] = {}
     problems: tuple[FailingCheck, ...] = ()
+    awaited: frozenset[tuple[str, Address]] = frozenset()
 
 
 class Snapshot(Struct, frozen=True):

@@ -19,6 +19,7 @@ import gevent
 from gevent.event import Event as Flag
 from msgspec.structs import replace
 
+from gossip.core.snapshot import CheckState
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.problem_names import UNCONFIRMED, parse_problem_name
 from gossip.features.alerts.own_troubles import TroubledNode, TroubleFinder
@@ -32,6 +33,7 @@ class AnnouncingNode(TroubledNode, Protocol):
     """What the announcer needs of the daemon."""
 
     def announce_problems(self, problems: tuple[FailingCheck, ...]) -> None: ...
+    def set_check_state(self, state: CheckState) -> None: ...
 
 
 class _Sighting(NamedTuple):
@@ -52,7 +54,6 @@ class ProblemAnnouncer:
         self._sightings: dict[tuple[str, str | None], _Sighting] = {}
         for each in node.check_state.problems:
             self._await_rediscovery(each)
-            self._finder.record_restored(each)
         if self._sightings:
             node.announce_problems(
                 tuple(replace(each, why=UNCONFIRMED) for each in node.check_state.problems)
@@ -115,4 +116,5 @@ class ProblemAnnouncer:
                     announced[first.name] = replace(first, why=each.problem.why)
         if (*announced.values(),) != self._node.check_state.problems:
             self._node.announce_problems((*announced.values(),))
+        self._node.set_check_state(replace(self._node.check_state, awaited=self._finder.awaited))
         return min([_POLL_S, *(each.due_at - now for each in sightings.values() if each.due_at > now)])

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import product
 from math import inf
-from time import time
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from gossip.common.presentation.outage_text import abbreviate_names
@@ -14,7 +12,6 @@ from gossip.core.snapshot import CheckState
 from gossip.core.views.models import MemberView
 from gossip.core.views.selection import Service
 from gossip.core.wire.address import Address
-from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.problem_names import AnnouncedKind, name_problem
 from gossip.server.api import Problem, RunningNode
 
@@ -36,8 +33,6 @@ _AFTER_S: Final[Mapping[AnnouncedKind, float]] = {
 }
 _BOOT_S: Final = 180.0  # for a service whose hosts may still be starting
 _REHEARSAL_S: Final = 10.0
-_LISTING_S: Final = 45.0  # the check lists a host 10 s after its leave, and a poll may come 30 s later
-_ROUNDING_S: Final = 2.0  # the start of a problem is in whole seconds
 _UNREPAIRED: Final = "unrepaired"
 
 
@@ -82,38 +77,19 @@ class TroubleFinder:
         self._directory: Directory | None = None  # only a node with services builds one
         self._services_revision: object = None
         self._of_services: list[Trouble] = []
-        self._awaited: set[tuple[str, Address]] = set()  # a problem's name, and a host that has left
-        self._started_at = time()
+        saved = node.check_state
+        announced = {each.name for each in saved.problems}
+        self._awaited = {(name, host) for name, host in saved.awaited if name in announced}
+
+    @property
+    def awaited(self) -> frozenset[tuple[str, Address]]:
+        """The hosts that keep a problem open, for `CheckState.awaited`."""
+        return frozenset(self._awaited)
 
     def record_announced(self, trouble: Trouble) -> None:
         """Note that a trouble has lasted for its delay."""
         if trouble.host is not None:
             self._awaited.add((trouble.name, trouble.host))
-
-    def record_restored(self, problem: FailingCheck) -> None:
-        """Note a problem from before a restart. The snapshot does not say which hosts it is about.
-
-        Only a host that left shortly before the problem began can have started it. Any other may have been
-        shut down for good, together with its application, and must not keep the problem open. So if several
-        hosts left at that time, none is awaited until the check has listed it for its delay again.
-        """
-        if not problem.name.startswith(name_problem("service_fallback")):
-            return
-        checked = self._name_fallback_problems()
-        for name, view in product(checked, self._node.absent()):
-            if problem.name == _name_further_host(checked[name], view):
-                self._awaited.add((name, view.entry.address))
-        service = checked.get(problem.name)
-        if service is None:
-            return
-        hosts = self._list_service_hosts(service)
-        causes = []
-        for view in self._node.absent():
-            left_at = time() - (view.tombstone_age_s or 0.0)
-            if view.host_id in hosts and -_ROUNDING_S <= problem.since - left_at <= _LISTING_S:
-                causes.append(view.entry.address)
-        if len(causes) == 1:
-            self._awaited.add((problem.name, causes[0]))
 
     def _list_service_hosts(self, service: str) -> set[HostId]:
         """Return the current and former members that a service selects."""
@@ -172,7 +148,7 @@ class TroubleFinder:
             why = f"valid until {cert.not_after:%Y-%m-%d %H:%M} UTC"
             if is_ca:
                 name = name_problem("certificate_expiring", cert.subject)
-                why = f"the CA is {why}"  # a sender of 0.15.0 ignores the subject
+                why = f"the CA is {why}"
             yield Trouble(name, why, _AFTER_S["certificate_expiring"])
 
     def _find_awaited_hosts(self) -> Iterator[Trouble]:
@@ -197,8 +173,7 @@ class TroubleFinder:
         """Give a host a problem of its own if only failed hosts keep `service_fallback` open.
 
         Suppose that web-1 ran without gossipd and then failed. When gossipd stops on web-2, the problem is
-        still announced, and senders compare only names. A host that left well before this node's start may
-        have been part of the first alert, and a restart must not report it again.
+        still announced, and senders compare only names.
         """
         checked = self._name_fallback_problems()
         listed = [(each, each.host) for each in self._of_services if each.host is not None]
@@ -208,8 +183,7 @@ class TroubleFinder:
         for trouble, host in listed:
             if trouble.name in checked and (row := self._node.explain(host).row):
                 name = _name_further_host(checked[trouble.name], row)
-                due_at = time() - (row.tombstone_age_s or 0.0) + _LISTING_S + trouble.after_s
-                if name in announced or (trouble.name in uncovered and due_at > self._started_at):
+                if name in announced or trouble.name in uncovered:
                     yield Trouble(name, trouble.why, trouble.after_s)
 
     def _name_fallback_problems(self) -> dict[str, str]:

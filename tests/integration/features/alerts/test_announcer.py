@@ -15,7 +15,6 @@ from gossip.core.wire.problem_names import UNCONFIRMED, AnnouncedKind, ProblemNa
 from gossip.features.alerts import announcer, own_troubles
 from gossip.features.alerts.announcer import ProblemAnnouncer
 from gossip.process.wiring import open_checks, open_problem_announcer
-from gossip.server.daemon import Daemon
 from gossip.server.feature_set import Feature
 from gossip.server.problems import own_problems
 from gossip.server.problems.cluster_state import report_services
@@ -278,23 +277,14 @@ def test_a_host_that_the_service_no_longer_selects_keeps_no_problem_open(site, c
     assert site.after(1) == []
 
 
-def test_a_host_that_an_alert_has_covered_is_no_news_after_a_restart(site, checked, monkeypatch):
+def test_a_host_that_an_alert_has_covered_is_no_news_after_a_restart(site, checked):
     checked.stop_node("a")
     assert site.after(60) == [FALLBACK]
     checked.stop_node("b")
     assert site.after(100) == [FALLBACK]
     checked.set_application("a", works=False)
     assert site.after(100) == [FALLBACK]
-    absent = Daemon.absent
-
-    def age(daemon):
-        ages = {"a": 300.0, "b": 200.0}
-        return [replace(view, tombstone_age_s=ages[view.name]) for view in absent(daemon)]
-
-    with monkeypatch.context() as later:
-        later.setattr(Daemon, "absent", age)
-        later.setattr(own_troubles, "time", lambda: time.time() + 290)
-        checked.restart_balancer()
+    checked.restart_balancer()
     checked.set_application("b", works=True)
     assert site.after(100) == [FALLBACK]
 
@@ -324,26 +314,29 @@ def test_a_host_that_shut_down_at_the_same_time_keeps_no_problem_open_after_a_re
     assert site.after(100) == []
 
 
-@pytest.mark.parametrize(
-    ("left_after_s", "is_awaited"), [(-3600, False), (-40, True), (-10, True), (20, False)]
-)
-def test_a_restored_problem_awaits_only_a_host_that_can_have_started_it(
-    site, checked, monkeypatch, left_after_s, is_awaited
-):
+def test_a_restart_awaits_each_of_the_hosts_that_left_together(site, checked):
+    first = checked.stop_node("a")
+    second = checked.stop_node("b")
+    assert site.after(60) == [FALLBACK]
+    for name in "ab":
+        checked.set_application(name, works=False)
+    checked.restart_balancer()
+    assert site.after(100) == [FALLBACK]
+    site.lb.daemon.retire(first.address)
+    assert site.after(100) == [FALLBACK]
+    site.lb.daemon.retire(second.address)
+    assert site.after(1) == []
+
+
+def test_a_problem_that_was_saved_without_its_hosts_lasts_while_the_check_lists_one(site, checked):
     checked.stop_node("web")
     assert site.after(60) == [FALLBACK]
-    checked.set_application("web", works=False)
-    (problem,) = site.lb.daemon.check_state.problems
-    now = problem.since + 100
-    absent = Daemon.absent
-
-    def age(daemon):
-        return [replace(view, tombstone_age_s=100.0 - left_after_s) for view in absent(daemon)]
-
-    monkeypatch.setattr(Daemon, "absent", age)
-    monkeypatch.setattr(own_troubles, "time", lambda: now)
+    site.lb.daemon.set_check_state(replace(site.lb.daemon.check_state, awaited=frozenset()))
     checked.restart_balancer()
-    assert site.after(100) == [FALLBACK] * is_awaited
+    checked.set_application("web", works=True)
+    assert site.after(100) == [FALLBACK]
+    checked.set_application("web", works=False)
+    assert site.after(100) == [FALLBACK]
 
 
 def test_the_words_for_a_host_without_a_node_allow_for_its_failure():
