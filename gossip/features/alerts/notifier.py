@@ -54,7 +54,7 @@ from gossip.features.alerts.scheduler import (
     PendingAlert,
     SenderView,
 )
-from gossip.features.alerts.succession import derive_saved_keys, find_predecessors
+from gossip.features.alerts.succession import derive_saved_keys, find_predecessors, reopen_incidents
 
 _STALL_S = 2.0  # waking this late means that the process was stalled
 _PAUSE_S = 0.1
@@ -77,9 +77,9 @@ class _SavedState(Struct):
     """The alerting part of the snapshot. The field names are part of the file format.
 
     The tables are keyed by `Notifier._find_saved_key`. `spent` has the budget charges, and `checks` the
-    `check` of each, which older versions could not read in `spent`. `at` is the Unix time up to which this
-    node had received its peers' claims. `claims` has the latest about other receivers, in case the node
-    restarts with one of those: no peer would deliver such a claim a second time.
+    `check` of each. `displaced` has the incidents of displaced hosts, and `incidents` the others. `at` is the
+    Unix time up to which this node had received its peers' claims. `claims` has the latest about other
+    receivers, in case the node restarts with one of those: no peer would deliver such a claim a second time.
     """
 
     at: float = 0.0
@@ -90,15 +90,22 @@ class _SavedState(Struct):
     claims: list[_ForeignClaim] = []
 
     def put_incidents(self, key: str, incidents: Sequence[Incident]) -> None:
-        """Store an outbox's incidents. Older versions must not find those of displaced hosts."""
+        """Store an outbox's incidents."""
         self.incidents[key] = [each for each in incidents if not each.is_displaced]
         self.displaced[key] = [each for each in incidents if each.is_displaced]
 
-    def pop_incidents(self, key: str) -> list[Incident] | None:
-        """Remove and return an outbox's incidents, or None if the outbox is new."""
+    def read_incidents(self, key: str) -> list[Incident] | None:
+        """Return an outbox's incidents, or None if the outbox is new."""
         if key not in self.incidents:
             return None
-        return self.incidents.pop(key) + self.displaced.pop(key, [])
+        return self.incidents[key] + self.displaced.get(key, [])
+
+    def pop_incidents(self, key: str) -> list[Incident] | None:
+        """Remove and return an outbox's incidents, or None if the outbox is new."""
+        incidents = self.read_incidents(key)
+        self.incidents.pop(key, None)
+        self.displaced.pop(key, None)
+        return incidents
 
     def put_charges(self, key: str, charges: Sequence[BudgetCharge]) -> None:
         """Store an outbox's budget charges."""
@@ -189,6 +196,8 @@ class Notifier:
             if wanted.get(receiver) != outbox.url:
                 outbox.greenlet.kill(block=False)  # an event during a wait would reach no outbox
                 stopped[receiver] = outboxes.pop(receiver)
+        removed = [outbox for receiver, outbox in stopped.items() if receiver not in predecessors.values()]
+        orphaned = self._find_orphaned_incidents(removed, is_departure=is_departure)
         for receiver, url in wanted.items():
             if receiver in outboxes:
                 continue
@@ -203,9 +212,25 @@ class Notifier:
             else:
                 key = self._find_saved_key(outbox)
                 known = self._saved.pop_incidents(key)
-                if known is None:
+                if known is None and orphaned is not None:
+                    known = reopen_incidents(orphaned)
+                elif known is None:
                     known = self._incidents_from_tombstones(is_departure=is_departure)
                 outbox.scheduler.restore(known, self._saved.pop_charges(key), _now())
+
+    def _find_orphaned_incidents(
+        self, removed: Sequence[_Outbox], *, is_departure: bool
+    ) -> list[Incident] | None:
+        """Return the incidents of a receiver that a reload, or this start, has `removed`; else None."""
+        if removed:
+            return removed[0].scheduler.incidents.snapshot(_now())
+        if time.time() >= self._startup_ends:  # the saved incidents have missed the events since the start
+            return None
+        saved = self._saved.incidents
+        current = self._saved_keys.values()
+        others = {*current, *map(derive_departure_fingerprint, (*current, *saved))}
+        key = next((key for key in saved if key not in others), "")
+        return self._saved.read_incidents(derive_departure_fingerprint(key) if is_departure else key)
 
     def _adopt_foreign_claims(self, outbox: _Outbox) -> None:
         """Give a new outbox the claims about its receiver that arrived before this node had the receiver."""

@@ -2,7 +2,8 @@
 
 A successor takes over its predecessor's incidents. So a corrected URL gets the alerts that were never
 delivered, and the replacement of a working receiver gets none of them again. A receiver on another host has
-no predecessor: nothing shows that it replaces a former one, whose used-up budgets would delay its alerts.
+no predecessor, because other people may read it. If a former receiver is left over, the alerts have moved,
+and the new one is sent the failures that are still open (`reopen_incidents`).
 
 A reload compares the URLs (`find_predecessors`). The snapshot has no URLs, so a restart compares the keys
 under which the incidents are saved (`derive_saved_keys`).
@@ -11,13 +12,16 @@ under which the incidents are saved (`derive_saved_keys`).
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from hashlib import blake2b
 from typing import Final
 from urllib.parse import urlsplit
 
+from msgspec.structs import replace
+
 from gossip.common.config.receivers import parse_receiver
 from gossip.core.redaction import redact_to_hosts_for_fingerprint
+from gossip.features.alerts.incidents import Incident
 
 
 def _find_host(url: str) -> str:
@@ -49,6 +53,14 @@ def find_predecessors(before: Mapping[str, str], after: Mapping[str, str]) -> di
                 predecessors[new[0]] = matching[0][0]
                 del unpaired[matching[0][0]]
     return predecessors
+
+
+def reopen_incidents(incidents: Iterable[Incident]) -> list[Incident]:
+    """Return copies of a removed receiver's open incidents, as if no alert had been sent about them."""
+    reopened = [replace(each, previous_alert_at=None) for each in incidents if each.recovered_at is None]
+    for each in reopened:
+        each.forget_deliveries(each.detected_at)  # the turns go on, so that all nodes agree on them
+    return reopened
 
 
 def derive_saved_keys(urls: Sequence[str]) -> Iterator[str]:

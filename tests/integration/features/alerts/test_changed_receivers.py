@@ -94,16 +94,39 @@ def test_a_rolling_restart_corrects_a_path_as_a_reload_does(monkeypatch, size):
     assert site.received == {RIGHT: ["lost"]}
 
 
-@pytest.mark.parametrize("how", ["reload", "restart"])
-def test_a_receiver_on_another_host_inherits_no_alert(monkeypatch, how):
+@pytest.mark.parametrize(("size", "pause_s"), [(1, 0), (4, 0), (4, 20), (4, 100)])
+@pytest.mark.parametrize("works", [False, True])
+def test_a_receiver_that_moves_to_another_host_gets_the_open_alert_once(monkeypatch, size, pause_s, works):
+    site = start_outage(monkeypatch, size, OTHER, refusing=[] if works else [OTHER])
+    change(site, ELSEWHERE, pause_s=pause_s)
+    assert end_outage(site)[ELSEWHERE] == ["lost", "back"]
+
+
+def test_a_receiver_that_a_rolling_restart_moves_gets_the_open_alert_once(monkeypatch):
     site = start_outage(monkeypatch, 3, WRONG, RIGHT, refusing=[WRONG])
+    site.set_receivers(1)
+    restart(site, 2, ELSEWHERE)
+    restart(site, 3, ELSEWHERE)
+    assert end_outage(site) == {RIGHT: ["lost"], ELSEWHERE: ["lost", "back"]}
+
+
+@pytest.mark.parametrize("how", ["reload", "restart"])
+@pytest.mark.parametrize("loss", ["kill", "stop"])
+def test_a_moved_receiver_gets_the_hosts_that_are_still_lost(monkeypatch, how, loss):
+    site = AlertingCluster(monkeypatch, 3, left_after_s={1: 30})
+    for number in (2, 3):
+        site.set_receivers(number)
+    site.set_receivers(1, RIGHT)
+    getattr(site, loss)(3)
+    site.wait(70)
     if how == "reload":
-        change(site, ELSEWHERE)
+        site.set_receivers(1, ELSEWHERE)
     else:
-        site.set_receivers(1)
-        restart(site, 2, ELSEWHERE)
-        restart(site, 3, ELSEWHERE)
-    assert end_outage(site) == {RIGHT: ["lost"]}
+        restart(site, 1, ELSEWHERE)
+    site.wait(100)
+    site.revive(3)
+    site.wait(100)
+    assert site.received == {RIGHT: ["lost"], ELSEWHERE: ["lost", "back"]}
 
 
 def test_a_receiver_on_another_host_has_full_budgets(monkeypatch):
