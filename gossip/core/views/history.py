@@ -2,8 +2,9 @@
 
 `History` turns host changes and events into `HistoryEntry` values and coalesces noise: a leave followed by a
 return becomes one restart, and of consecutive state changes only the last is kept. The size is bounded per
-member and in total. Eviction takes the most frequent kind of entry of the busiest member, so that one noisy
-member cannot push out the history of others. Entries are stored in the snapshot and survive a restart.
+member and in total. Routine work, such as a deploy, gives way to failures. Beyond that, eviction takes the
+most frequent kind of entry of the busiest member, so that one noisy member cannot push out the history of
+others. Entries are stored in the snapshot and survive a restart.
 
 Times are Unix seconds by this node's clock.
 """
@@ -30,6 +31,7 @@ from gossip.core.wire.record import Record
 
 MAX_HISTORY_ENTRIES = 500
 _MAX_ENTRIES_PER_MEMBER = 50  # fewer once the log is full
+_ROUTINE_SHARE = 0.2  # of a full log; with fewer routine entries, they count like any other
 _LATEST_DEPARTURES = 20
 _RECENT_S = 3600.0  # long enough for a reboot, or for an operator to follow up an alert
 _RECENT_ENTRIES_MAX = MAX_HISTORY_ENTRIES // 2
@@ -41,6 +43,7 @@ _RESTART_GRACE_S = 10.0
 _DETAIL_MAX = 200  # characters
 _NAME = "name"
 _COALESCED_KINDS = frozenset({"state", "false"})  # of consecutive entries, only the last is kept
+_ROUTINE_KINDS = frozenset({"started", "joined", "left", "restarted", "described", "state", "event"})
 _DEPARTED_KINDS = frozenset({*get_args(DepartureKind), "unblocked"})
 _REPUTATION_KINDS = frozenset({"unsteady", "steady", "false"})  # these may follow a departure
 
@@ -167,7 +170,7 @@ class History:
             case Cause.RETIRED:
                 if before is not None and not before.displaced:
                     self._append_retirement(host, at)
-            case Cause.SUSPECTED | Cause.ANSWERED | Cause.WENT_MISSING:
+            case Cause.SUSPECTED | Cause.ANSWERED | Cause.WENT_MISSING | Cause.WAS_RETIRED:
                 pass  # no verdict
             case Cause.REPLACED | Cause.EXCLUDED | Cause.EXPIRED:
                 pass  # the host itself has done nothing
@@ -265,7 +268,7 @@ class History:
                 and new.at < last.at + _RESTART_GRACE_S
             ):
                 if new.member != self._own:
-                    return  # its return is logged; a relay up to 0.10.0 may send the new record later
+                    return  # its return is logged, and the new process's record may arrive after that
             elif last.kind == new.kind == "ill" and _failure_signature(last) == _failure_signature(new):
                 # Only a check's output changed. Some checks print a different number each time.
                 self._log.replace(new.host_id, entry_id, replace(new, at=last.at, undrained=last.undrained))
@@ -287,10 +290,9 @@ class History:
     def _enforce_limits(self, new: HistoryEntry) -> None:
         """Drop entries that exceed the size and age limits now that `new` was added."""
         if len(self._log.entries_for(new.host_id)) > _MAX_ENTRIES_PER_MEMBER:
-            self._drop_most_frequent(self._log.entries_for(new.host_id))
+            self._drop_most_frequent(_prefer_routine(self._log.entries_for(new.host_id)))
         if len(self._log.entries) > MAX_HISTORY_ENTRIES:
-            expendable = self._find_oldest_departed(new.at) or max(self._log.by_member.values(), key=len)
-            self._drop_most_frequent(expendable)
+            self._drop_most_frequent(self._find_oldest_departed(new.at) or self._find_busiest())
         expired = takewhile(lambda item: item[1].at < new.at - DAY_S, self._log.entries.items())
         for entry_id, entry in list(expired):
             self._remove(entry.host_id, entry_id)
@@ -318,6 +320,14 @@ class History:
             return {entry_id: entry for entry_id, entry in oldest.items() if entry_id != departure}
         return oldest
 
+    def _find_busiest(self) -> Mapping[int, HistoryEntry]:
+        """Return what may be cut of the member that has the most of it."""
+        expendable = _prefer_routine(self._log.entries)
+        if expendable is self._log.entries:
+            return max(self._log.by_member.values(), key=len)
+        ((busiest, _),) = Counter(entry.member for entry in expendable.values()).most_common(1)
+        return {entry_id: entry for entry_id, entry in expendable.items() if entry.member == busiest}
+
     def _drop_most_frequent(self, entries: Mapping[int, HistoryEntry]) -> None:
         """Drop the oldest of these entries of the most frequent kind, so rare kinds survive."""
         ((most_frequent, _),) = Counter(entry.kind for entry in entries.values()).most_common(1)
@@ -328,6 +338,22 @@ class History:
         self._log.remove(host, entry_id)
         if host not in self._log.by_member:
             self._departed.discard(host)
+
+
+def _prefer_routine(entries: Mapping[int, HistoryEntry]) -> Mapping[int, HistoryEntry]:
+    """Return the routine entries if they exceed their share, and otherwise `entries`.
+
+    One deploy to 125 hosts fills the log. A host that has also crashed three times is then the busiest, and
+    would lose the very entries that an operator will look for.
+    """
+    routine = {
+        entry_id: entry
+        for entry_id, entry in entries.items()
+        if entry.kind in _ROUTINE_KINDS
+        or entry.drained is not None
+        or (entry.undrained and not entry.failing)
+    }
+    return routine if len(routine) > _ROUTINE_SHARE * len(entries) else entries
 
 
 def _find_departure(entries: Mapping[int, HistoryEntry]) -> int:

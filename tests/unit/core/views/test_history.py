@@ -238,6 +238,38 @@ def test_the_death_of_a_flapping_host_outlasts_later_jobs() -> None:
     assert [(each.kind, each.at) for each in history.entries_for(A)] == [("dead", BEGAN + 10)]
 
 
+def deploy(history, host, at):
+    history.handle_event(ev.MemberUnhealthy(host, "drained", 0, drained="deploy"), at)
+    history.handle_event(changes.departed(host, "left"), at + 1)
+    history.handle_event(changes.returned(host, 3.0), at + 4)
+    history.handle_event(ev.MemberHealthy(host, 9.0, undrained=True), at + 9)
+
+
+@pytest.mark.parametrize(("hosts", "deploys"), [(0, 30), (170, 2), (1000, 1)])
+def test_deploys_do_not_evict_failures(hosts, deploys) -> None:
+    history, _ = make_history()
+    for at in (BEGAN, BEGAN + 20, BEGAN + 40):
+        history.handle_event(changes.departed(A, "refused"), at)
+        history.handle_event(changes.returned(A, 5.0), at + 5)
+        history.handle_event(ev.MemberUnhealthy(B, "web: down", 0, failing={"web": "down"}), at)
+        history.handle_event(ev.MemberHealthy(B, 5.0), at + 5)
+    failures = [*history]
+    for number in range(1, deploys + 1):
+        for host in (A, B, *(Address("10.0.0.3", port + 1) for port in range(hosts))):
+            deploy(history, host, BEGAN + 100 * number)
+    assert [*history][: len(failures)] == failures
+    assert len([*history]) == (MAX_HISTORY_ENTRIES if hosts else 100)
+
+
+def test_failures_leave_room_for_a_later_deploy() -> None:
+    history, _ = make_history()
+    for port in range(MAX_HISTORY_ENTRIES):
+        history.handle_event(changes.departed(Address("10.0.0.3", port + 1), "timeout"), BEGAN)
+        history.handle_event(changes.returned(Address("10.0.0.3", port + 1), 5.0), BEGAN)
+    deploy(history, A, BEGAN + 100)
+    assert [each.kind for each in history.entries_for(A)] == ["restarted"]
+
+
 def test_history_survives_a_restart() -> None:
     before, _ = make_history()
     before.handle_event(changes.returned(A, 190.0), BEGAN)
