@@ -5,9 +5,9 @@ incidents follow the displaced host, so that the newcomer neither closes nor inh
 
 A departure becomes an incident only if the host has not returned within `notify.left_after_s`, so an ordinary
 restart leaves no trace. Departures have their own scheduler for each receiver, with their own claims and
-budget. Nodes without the setting, including older versions, know nothing of them. In a shared scheduler, a
-departure would therefore shift the turns of other alerts on some nodes only, and scaling a cluster down could
-use up the budget for deaths.
+budget. Nodes without the setting know nothing of them. In a shared scheduler, a departure would therefore
+shift the turns of other alerts on some nodes only, and scaling a cluster down could use up the budget for
+deaths.
 """
 
 from __future__ import annotations
@@ -128,7 +128,9 @@ class IncidentRecorder:
                     self._suspend(host, now)
             case Cause.DISPLACED | Cause.REPLACED:
                 pass  # `reconcile` needs the successor's checks
-            case Cause.WENT_MISSING | Cause.BLOCKED | Cause.EXCLUDED | Cause.RETIRED | Cause.EXPIRED:
+            case Cause.WENT_MISSING | Cause.WAS_RETIRED | Cause.RETIRED:
+                self._suspend(host, now)
+            case Cause.BLOCKED | Cause.EXCLUDED | Cause.EXPIRED:
                 self._suspend(host, now)
             case _:
                 assert_never(change.cause)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
@@ -33,6 +34,10 @@ from gossip.server.net.queries import QueryError
 
 _KILL_TIMEOUT_S = LONG_GRACE_S + 1.0  # how long `close` waits for programs to die
 _POLL_S = 0.25
+# Programs that only run another one.
+_LAUNCHER = re.compile(
+    r"(.*/)?(env|sudo|nice|timeout|flock|(ba|da|k|z)?sh|(python|perl|ruby|node|php)[\d.]*)"
+)
 
 
 class HookNode(Protocol):
@@ -105,7 +110,9 @@ class Hooks:
             if key in self._runners or key in self._removed:
                 continue
             for former_key, runner in self._runners.items():
-                is_same = (runner.hook.events, runner.hook.program[0]) == (hook.events, hook.program[0])
+                is_same = runner.hook.events == hook.events and _find_program(runner.hook) == _find_program(
+                    hook
+                )
                 if is_same and former_key not in hooks:
                     self._reporter.rename_hook(former_key, key, runner.list_reports())
                     runner.hook = hook
@@ -228,6 +235,19 @@ class Hooks:
         own = self._node.member(self._node.address)
         assert own is not None
         return own
+
+
+def _find_program(hook: Hook) -> tuple[str, ...]:
+    """Return the words of a hook that say what runs, without that program's arguments.
+
+    The events that were queued for `sh deploy.sh` must not go to `sh rollback.sh`. So after a launcher, the
+    words count up to the first that looks like a file.
+    """
+    for count, word in enumerate(hook.program, 1):
+        is_file = bool(re.fullmatch(r"[^-=][^=]*", word) and re.search(r"/|\.[a-z]", word))
+        if (count == 1 or is_file) and not _LAUNCHER.fullmatch(word):
+            return hook.program[:count]
+    return hook.program
 
 
 def _select_member_hooks(hooks: Mapping[str, Hook]) -> dict[str, Hook]:

@@ -42,6 +42,7 @@ from gossip.features.hooks.state import (
 _PRESENCE_EVENTS = ("member-join", "member-failed", "member-leave")
 _EXCLUSION = Departure("member-leave", "not_allowed")
 _CLUSTER_CHANGE = Departure("member-leave", "cluster_changed")
+_RETIREMENT = Departure("member-leave", "retired")
 _ALONE_S = 6.0  # a node that finds no member has retried its dead members within this time
 
 
@@ -254,9 +255,11 @@ class HookReporter:
                     host.is_reaped = not host.is_missing
             case Cause.WENT_MISSING | Cause.REPLACED:
                 if change.after is not None and change.after.successor:
-                    self._handle_replacement(host_id)
+                    self._report_missing(host_id, Departure("member-leave", "replaced"))
                 elif host := self._hosts.get(host_id):
                     host.is_missing = True
+            case Cause.WAS_RETIRED:
+                self._report_missing(host_id, _RETIREMENT)
             case Cause.SUSPECTED | Cause.RETIRED:
                 pass
             case _:
@@ -273,18 +276,21 @@ class HookReporter:
             present = Reported(read_description(dead))
             host = self._add(dead, present) if was_unlisted else self._hosts[change.host]
             host.by_hook = dict.fromkeys(self._hooks, present) | host.by_hook
+            if host.departure == _RETIREMENT:  # the witness was wrong, and the death is news
+                host.departure = None
+                host.by_hook = {hook: last.without("member-failed") for hook, last in host.by_hook.items()}
         self._note_departure(change.host, Departure("member-failed", change.reason))
         if was_unlisted or dead.displaced or not may_be_brief:
             self._report_departure(change.host)
 
-    def _handle_replacement(self, host_id: HostId) -> None:
-        """Report a missing host that runs at another address now, and so will never be declared dead.
+    def _report_missing(self, host_id: HostId, departure: Departure) -> None:
+        """Report a missing host that will not be declared dead, because it has moved or was retired.
 
-        Without saved state, the hooks may never have received the former address, as on a clone.
+        Without saved state, the hooks may never have received the host, as on a clone.
         """
         host = self._hosts.get(host_id)
         if self._has_saved_state and host is not None and host.departure is None:
-            self._note_departure(host_id, Departure("member-leave", "replaced"))
+            self._note_departure(host_id, departure)
             self._report_departure(host_id)
 
     def _note_departure(self, host_id: HostId, departure: Departure) -> None:

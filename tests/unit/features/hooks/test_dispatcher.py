@@ -640,6 +640,25 @@ def test_a_hook_with_new_arguments_continues_its_queue(node):
     assert node.read() == "start old\nend\n" + "start new\nend\n" * 2
 
 
+@pytest.mark.parametrize("launcher", ["sh", "/bin/sh -e", "env A=b.c sh", "timeout 600.5 sh"])
+@pytest.mark.parametrize(
+    ("edited", "expected"), [("a.sh new", "a old\na new\na new\n"), ("b.sh old", "b old\n")]
+)
+def test_a_queue_stays_with_the_script_behind_a_launcher(node, launcher, edited, expected):
+    wait = f"cd {node.folder}; touch started; until [ -e go ]; do sleep 0.05; done"
+    (node.folder / "a.sh").write_text(f'{wait}; echo "a $1" >>a.sh.out')
+    (node.folder / "b.sh").write_text(f'{wait}; echo "b $1" >>b.sh.out')
+    node.run(f"{launcher} {node.folder}/a.sh old")
+    node.join(WEB)
+    node.join(OTHER)
+    wait_until((node.folder / "started").exists, "the first run")
+    node.reload(f"{launcher} {node.folder}/{edited}")
+    node.lose(WEB)
+    (node.folder / "go").touch()
+    node.wait(3)
+    assert (node.folder / f"{edited.split()[0]}.out").read_text() == expected
+
+
 def test_the_log_has_no_arguments_and_no_text_but_tells_hooks_apart(node: HookedNode) -> None:
     hook = node.script('echo "got $(cat)"')
     node.run(f"user={hook} Zq7-one", f"user={hook} Zq7-two", accept_from=("10.0.0.0/24",))

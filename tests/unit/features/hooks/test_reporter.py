@@ -7,6 +7,7 @@ import pytest
 
 from gossip.common.config.hooks import HEALTH_EVENTS, parse_hook
 from gossip.core import events as ev
+from gossip.core.membership.witnesses import Witnesses
 from gossip.features.hooks.reporter import HookReporter
 from gossip.features.hooks.state import SavedReports
 from tests.support.core.harness import A, B, C, NodeHarness
@@ -161,7 +162,7 @@ def test_a_restart_during_a_partition_reports_only_the_real_deaths():
     assert node.run() == ["failed web refused"]
 
 
-def test_a_host_that_was_retired_meanwhile_stays_silent_although_its_join_was_queued():
+def test_a_missing_host_stays_silent_although_its_join_was_queued():
     node = Observer()
     node.answer(B, "db", started_at=1)
     node.answer(C, "job")
@@ -246,6 +247,32 @@ def test_a_new_hook_gets_the_death_of_a_host_that_was_missing(missing):
     missing.restart()
     missing.take(missing.world.node.membership.handle_peer_suspicion(A, B, missing.world.now))
     assert missing.run(ALL) == missing.run("*") == ["failed web refused"]
+
+
+def confirm_retirement(node):
+    """Let `db`, which is a witness, answer a pull without listing `web`."""
+    world = node.world
+    witnesses = Witnesses(world.node.membership.hosts)
+    node.take(witnesses.settle(B, world.node.membership.hosts.list_unexplained(), set(), world.now))
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_host_that_was_retired_meanwhile_leaves_once(missing, restarts):
+    assert missing.run() == []
+    confirm_retirement(missing)
+    if restarts:
+        missing.restart()
+        missing.settle()
+    assert [run for run in missing.run() if "web" in run] == ["leave web retired"]
+    missing.restart()
+    missing.settle()
+    assert [run for run in missing.run() if "web" in run] == []
+
+
+def test_a_crash_that_passed_for_a_retirement_is_still_reported(missing):
+    confirm_retirement(missing)
+    missing.take(missing.world.node.membership.handle_peer_suspicion(A, B, missing.world.now))
+    assert missing.run() == ["leave web retired", "failed web refused"]
 
 
 def test_the_exclusion_of_a_missing_host_is_silent(missing):
