@@ -197,7 +197,7 @@ def _count_shared_deaths(
         if not each.check and each.host.tombstone_status == "dead"
     }
     deaths = [HostProblem(each.host, wall - (each.host.tombstone_age_s or 0.0)) for each in dead.values()]
-    shared = {}
+    shared: dict[HostId, HostProblem] = {}
     for group in _group_by_symptom(sorted(deaths, key=lambda each: each.since)):
         reported = sorted((dead[each.host.host_id] for each in group), key=lambda each: each.since)
         hosts = [each.host for each in reported]

@@ -16,8 +16,7 @@ function renderInstance({ name, member, address, is_listed: isListed, health, re
 function renderService({ report: { name, query, healthy, fallback, summary, instances }, more }) {
   const isWell = healthy > 0 && !fallback && healthy === instances.length + more;
   const heading = makeElement("summary", { "data-key": name },
-    makeElement("b", { "data-mark": isWell ? "healthy" : healthy ? "unhealthy" : "error" }, name),
-    makeElement("span", { class: "if-stale" }, " last known:"), ` ${summary} `, makeElement("small", {}, query));
+    makeElement("b", { "data-mark": isWell ? "healthy" : healthy ? "unhealthy" : "error" }, name), ` ${summary} `, makeElement("small", {}, query));
   const rest = more ? [makeElement("p", { class: "soft" }, `and ${count(more, "more instance")}; the services command lists all`)] : [];
   const details = makeElement("details", {}, heading, makeElement("ul", {}, ...instances.map((each) => renderInstance(each, name))), ...rest);
   details.open = toggled.get(name) ?? !isWell;

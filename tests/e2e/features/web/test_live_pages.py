@@ -75,7 +75,7 @@ def test_the_hosts_of_a_stopped_node_are_not_shown_as_healthy(own_site: Site) ->
     own_site.reads("td.health", "^last known: healthy$")
     page.locator("tbody tr[id]").last.scroll_into_view_if_needed()
     expect(page.locator("#stale")).to_be_in_viewport()
-    assert "last known: 2 of 2 healthy" in page.inner_text("#services summary")
+    assert re.search("last known: *2 of 2 healthy", page.locator("#services").aria_snapshot())
     assert not {*live_colours} & {*page.evaluate(_COLOURS)}
 
 
