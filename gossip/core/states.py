@@ -103,7 +103,8 @@ class Cause(StrEnum):
     SUSPECTED = auto()
     ANSWERED = auto()  # a suspect or a member from the snapshot has proved to be alive
     DIED = auto()  # or it was banned
-    WENT_MISSING = auto()  # DIED follows, unless it was retired while this node was off
+    WENT_MISSING = auto()  # DIED or WAS_RETIRED follows
+    WAS_RETIRED = auto()  # while this node was off, by a witness's account; another peer may still cause DIED
     LEFT = auto()  # this may correct an earlier DIED
     REPLACED = auto()  # a former member has got a successor
     DISPLACED = auto()  # it has lost its address, and has a new `HostId`; DIED follows if it counted as alive

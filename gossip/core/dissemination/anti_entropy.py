@@ -88,7 +88,7 @@ class AntiEntropy:
         self._capable_peers: set[Address] = set()  # peers that have sent one before
         # A peer whose reply was not read in full, and the size of the table after that reply.
         self._truncated: tuple[Address, int] | None = None
-        self._witnesses = Witnesses(membership.hosts, membership.table)
+        self._witnesses = Witnesses(membership.hosts)
 
     # Pulling.
 

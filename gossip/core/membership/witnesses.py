@@ -16,8 +16,8 @@ from collections.abc import Iterator, Sequence, Set
 from gossip.core import events as ev
 from gossip.core.effects import Instant
 from gossip.core.membership.hosts import Hosts
-from gossip.core.membership.table import MemberTable
 from gossip.core.peers import Tombstone
+from gossip.core.states import Cause
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import MAX_SUSPECTS_PER_REPLY, SUSPECT, encode_suspect
 
@@ -27,9 +27,8 @@ _MAX_TICKS = 10  # without an answer from a witness
 class Witnesses:
     """Settle the hosts that are unexplained. `AntiEntropy` sends the pulls."""
 
-    def __init__(self, hosts: Hosts, table: MemberTable) -> None:
+    def __init__(self, hosts: Hosts) -> None:
         self._hosts = hosts
-        self._table = table
         self._ticks = 0
 
     def tick(self, now: Instant) -> list[ev.Event]:
@@ -61,5 +60,5 @@ class Witnesses:
                 events += self._hosts.report_death(host, now)
             else:
                 host.has_witness = True
-                self._table.changes.mark(self._hosts.identify(host))
+                events += self._hosts.feed.apply(self._hosts.identify(host), Cause.WAS_RETIRED, now)
         return events
