@@ -2,7 +2,7 @@
 
 The core only converts between live state and a `Snapshot` value; the daemon encodes and writes it. Monotonic
 times mean nothing after a restart, so tombstones are stored with Unix times and converted back on restore.
-The encoded field names are a stored format that other releases read.
+The encoded field names are a stored format; `server/older_formats.py` fills in what older releases omit.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.binding import Binding
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.health_tags import FailingCheck
-from gossip.core.wire.record import Record, parse_record
+from gossip.core.wire.record import Record
 
 NO_ALERT_STATE = Raw(b"{}")
 
@@ -53,6 +53,19 @@ class PersistedTombstone(Struct):
     is_binding_expired: bool = False
     is_presumed: bool = False
 
+    @property
+    def state(self) -> MemberState:
+        if self.retry_at is None:
+            return MemberState.BLOCKED
+        for state in (MemberState.BANNED, MemberState.LEFT):
+            if self.reason == STATUS_BY_STATE[state]:
+                return state
+        if self.successor is not None:
+            return MemberState.REPLACED
+        if self.is_missing:
+            return MemberState.MISSING
+        return MemberState.FAILED if self.entry is None else MemberState.DEAD
+
 
 class PersistedMember(Struct, frozen=True, gc=False):
     """A member's last entry and record, and how this node learned of the member."""
@@ -65,13 +78,6 @@ class PersistedMember(Struct, frozen=True, gc=False):
     is_suspect: bool = False
     is_witness: bool = True
     is_binding_expired: bool = False
-
-
-class _PersistedHealth(Struct, frozen=True, array_like=True):
-    """The health fields that older releases can decode. The record's line has the rest."""
-
-    since: int
-    why: str
 
 
 class CheckState(Struct, frozen=True):
@@ -105,23 +111,10 @@ class Snapshot(Struct, frozen=True):
     origin: Origin | None = None  # None up to version 0.8.0; read it with `origin_of`
     displaced: tuple[PersistedTombstone, ...] = ()  # apart from `tombstones`, which has one item per address
     forgotten: tuple[HostIdentity, ...] | None = None  # None up to version 0.9.0
-    # Versions up to 0.11.0 ignore and drop this, as they should: their hooks make it outdated.
-    hook_state: Any = field(default=None, name="hooks")
-    # Likewise up to 0.14.0, which has files of its own for it.
-    check_state: CheckState | None = field(default=None, name="checks")
+    hook_state: Any = field(default=None, name="hooks")  # None up to version 0.11.0
+    check_state: CheckState | None = field(default=None, name="checks")  # None up to version 0.14.0
     # The `node.join` that leads to these members. None up to version 0.16.0; empty while that is unknown.
     seeds: tuple[str, ...] | None = None
-
-
-def origin_of(snapshot: Snapshot) -> Origin:
-    """Return what is known about the node that saved a snapshot.
-
-    Without a recorded origin, the history has the node's name if the node had started within a day.
-    """
-    if snapshot.origin is not None:
-        return snapshot.origin
-    names = (entry.name for entry in reversed(snapshot.history) if entry.member == snapshot.address)
-    return Origin(name=next(names, None))
 
 
 def snapshot_for_copy(original: Snapshot, address: Address, origin: Origin, secret: bytes) -> Snapshot:
@@ -144,7 +137,7 @@ def snapshot_for_copy(original: Snapshot, address: Address, origin: Origin, secr
 
 def list_blocked(snapshot: Snapshot) -> tuple[PersistedTombstone, ...]:
     """Return the tombstones of the addresses that the operator has blocked."""
-    return tuple(each for each in snapshot.tombstones if _read_state(each) is MemberState.BLOCKED)
+    return tuple(each for each in snapshot.tombstones if each.state is MemberState.BLOCKED)
 
 
 def take_snapshot(
@@ -174,7 +167,7 @@ def _to_persisted_member(member: Member, is_settled: bool) -> PersistedMember:
     """Return a member as it is stored. A new process is no witness for hosts that are still unsettled."""
     return PersistedMember(
         entry=member.entry,
-        record=_to_persisted_record(member.record),
+        record=member.record,
         source=member.source,
         binding=member.certification.binding,
         is_binding_expired=member.certification.is_expired,
@@ -194,7 +187,7 @@ def _to_persisted_tombstone(tombstone: Tombstone, to_wall: float) -> PersistedTo
         retry_at=None if tombstone.state is MemberState.BLOCKED else retry_at + to_wall,
         retries=tombstone.retries,
         entry=tombstone.entry,
-        record=_to_persisted_record(tombstone.record),
+        record=tombstone.record,
         successor=tombstone.successor,
         binding=tombstone.certification.binding,
         is_binding_expired=tombstone.certification.is_expired,
@@ -213,12 +206,12 @@ def _from_persisted_tombstone(persisted: PersistedTombstone, max_delay_s: float,
     )
     return Tombstone(
         address=persisted.address,
-        state=_read_state(persisted),
+        state=persisted.state,
         protocol=legacy.protocol_after_removal(persisted.record, persisted.reason),
         reason=persisted.reason,
         since=min(now.mono, persisted.since + to_mono),
         entry=persisted.entry,
-        record=_from_persisted_record(persisted.record),
+        record=persisted.record,
         retry_at=retry_at,
         retries=persisted.retries,
         successor=persisted.successor,
@@ -231,42 +224,6 @@ def _from_persisted_tombstone(persisted: PersistedTombstone, max_delay_s: float,
 
 def _read_certification(persisted: PersistedMember | PersistedTombstone) -> Certification:
     return Certification(persisted.binding, Trust.EXPIRED if persisted.is_binding_expired else Trust.TRUSTED)
-
-
-def _read_state(persisted: PersistedTombstone) -> MemberState:
-    """Return the state of a stored tombstone. The format has no field for it."""
-    if persisted.retry_at is None:
-        return MemberState.BLOCKED
-    for state in (MemberState.BANNED, MemberState.LEFT):
-        if persisted.reason == STATUS_BY_STATE[state]:
-            return state
-    if persisted.successor is not None:
-        return MemberState.REPLACED
-    if persisted.is_missing:
-        return MemberState.MISSING
-    return MemberState.FAILED if persisted.entry is None else MemberState.DEAD
-
-
-def _to_persisted_record(record: Record | None) -> Record | None:
-    """Return a record with its health reduced to the fields that older releases can decode."""
-    if record is None:
-        return None
-    if record.health_failure is not None:
-        health = _PersistedHealth(record.health_failure.since, record.health_failure.why)
-    elif record.problems:  # older releases find these only if a health makes them parse the line again
-        health = _PersistedHealth(record.problems[0].since, "")
-    else:
-        return record
-    return record._replace(health_failure=health)  # type: ignore[arg-type]
-
-
-def _from_persisted_record(record: Record | None) -> Record | None:
-    """Parse a stored record's line again if it has fields that the snapshot may have left out."""
-    if record is None or (
-        record.health_failure is None and not any(tag.startswith("gossipd.") for tag in record.tags)
-    ):
-        return record
-    return parse_record(record.line) or record
 
 
 def restore_snapshot(
@@ -293,7 +250,7 @@ def restore_snapshot(
     first = next((member.record for member in snapshot.members if member.record is not None), None)
     is_same_cluster = first is not None and local_node.verify(first.line, first.key)
     for address, member in members.items():
-        record = _from_persisted_record(member.record) if is_same_cluster else None
+        record = member.record if is_same_cluster else None
         if address not in tombstones and (address != own.address or (record and record.key != own.key)):
             restored = membership.restore_member(member.entry, record, member.source)
             restored.certification = _read_certification(member)
@@ -310,20 +267,4 @@ def restore_snapshot(
     membership.presumed.resume()
     for identity in snapshot.forgotten or ():
         membership.hosts.forget(identity)
-    if snapshot.forgotten is None:
-        _identify_hosts_by_name(membership, snapshot)
     return membership.hosts.displace(own.address, own, now) if membership.lookup(own.address) else []
-
-
-def _identify_hosts_by_name(membership: Membership, snapshot: Snapshot) -> None:
-    """Derive what 0.9.0 did not store: forgotten hosts, and the successors of those that left."""
-    for entry in snapshot.history:
-        if entry.name and entry.displaced_as is None and membership.last_record_of(entry.member) is None:
-            membership.hosts.forget(HostIdentity(entry.member, entry.name, b""))
-    live = [membership.table.local_record, *(each.record for each in membership.members.values())]
-    later = {each.name or each.key: each.address for each in live if each}
-    for tombstone in membership.hosts.iter_latest_tombstones():
-        if record := tombstone.record:
-            if tombstone.state is MemberState.LEFT:
-                tombstone.successor = later.get(record.name or record.key)
-            later.setdefault(record.name or record.key, record.address)

@@ -17,9 +17,9 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from gossip.common.config.checks import parse_check, parse_fallback_check
-from gossip.common.config.data_dir import make_private_directory
+from gossip.common.config.data_dir import find_abandoned_spools, make_private_directory
 from gossip.common.config.hooks import parse_hook
-from gossip.common.config.loader import get_setting_value
+from gossip.common.config.loader import advertised_address, get_setting_value
 from gossip.common.config.receivers import parse_receiver
 from gossip.common.config.sinks import Sink, list_sinks, needs_spool, parse_sink
 from gossip.common.util.disk import call_disk
@@ -31,6 +31,7 @@ from gossip.core.settings import Settings, resolve_checks
 from gossip.core.text import describe_error, printable
 from gossip.server.log.catalogue import check_event_names
 from gossip.server.net.server import open_datagram_socket, parse_listen_address, try_binding
+from gossip.server.snapshot_store import describe_newer_snapshot, find_snapshot
 from gossip.server.start_error import listen_error
 
 _SERVERS = ("node.listen", "http.listen", "dns.listen")  # all of them listen on TCP
@@ -60,7 +61,7 @@ def find_start_faults(settings: Settings, provided: Sequence[Path] = ()) -> Iter
         if sink.kind == "file" and sink.stream_fd is None:
             yield from _check(key, sink.target, partial(_file_problem, created=created))
     for key, directory in _find_directory_settings(settings):
-        yield from _check(key, directory, _directory_problem)
+        yield from _check(key, directory, partial(_storage_problem, key=key, settings=settings))
     if (socket := settings.control.socket) not in ("", "auto"):  # the node can run without the default one
         yield from _check("control.socket", socket, partial(_socket_problem, created=created))
 
@@ -173,6 +174,30 @@ def _find_directory_settings(settings: Settings) -> Iterator[tuple[str, str]]:
         yield "node.data_dir", settings.node.data_dir
     if settings.log.spool_dir and needs_spool(settings.log.sinks):
         yield "log.spool_dir", settings.log.spool_dir
+
+
+def _storage_problem(text: str, key: str, settings: Settings) -> str:
+    """Return why the node cannot use the directory of a setting, or the data of a later release in it."""
+    if problem := _directory_problem(text):
+        return problem
+    directory = Path(text).expanduser()
+    spools = []
+    if key == "log.spool_dir":
+        spools = [directory]
+    else:
+        own = advertised_address(settings)
+        snapshot = find_snapshot(directory, own)
+        if snapshot and (problem := describe_newer_snapshot(snapshot)):
+            return problem
+        if needs_spool(settings.log.sinks) and not settings.log.spool_dir:
+            # A node whose IP has changed also adopts the spools of its former addresses.
+            spools = [directory / f"{own.file_name}.spool", *find_abandoned_spools(directory, own)]
+            spools += [snapshot.with_suffix(".spool")] if snapshot else []
+    if not spools:
+        return ""
+    from gossip.server.log.ship.spool import describe_newer_spool  # a plain node has no spool
+
+    return next(filter(None, map(describe_newer_spool, spools)), "")
 
 
 def _list_own_directories(settings: Settings) -> list[Path]:

@@ -22,30 +22,31 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from gossip.common.addressing.own_address import is_own_ip
-from gossip.common.config.data_dir import (
-    FileLock,
-    find_abandoned_spools,
-    find_files_of_former_address,
-    set_files_aside,
-)
+from gossip.common.config.data_dir import FileLock, find_abandoned_spools, set_files_aside
 from gossip.common.config.loader import advertised_address
 from gossip.core.cluster_move import has_new_seeds
 from gossip.core.events import Event
 from gossip.core.origin import Origin, find_copy_evidence
 from gossip.core.settings import NodeSettings, Settings
-from gossip.core.snapshot import Snapshot, origin_of, snapshot_for_copy
+from gossip.core.snapshot import Snapshot, snapshot_for_copy
 from gossip.core.text import describe_error
 from gossip.core.wire.address import Address, split_host_port
 from gossip.core.wire.messages import ASK
 from gossip.core.wire.record import parse_record
-from gossip.server.check_state_files import SUFFIXES, import_check_state
 from gossip.server.log import daemon_events
 from gossip.server.net.client import connect
 from gossip.server.net.signatures import Ed25519
 from gossip.server.net.source_ip import choose_source_ip, source_ip_for
 from gossip.server.net.tls.errors import TlsError
+from gossip.server.older_formats import CHECK_STATE_SUFFIXES, import_check_state, origin_of, upgrade_snapshot
 from gossip.server.seed_check import check_new_seeds
-from gossip.server.snapshot_store import DamagedSnapshotError, SnapshotStore, SnapshotStoreError
+from gossip.server.snapshot_store import (
+    DamagedSnapshotError,
+    NewerSnapshotError,
+    SnapshotStore,
+    SnapshotStoreError,
+    find_snapshot,
+)
 
 if TYPE_CHECKING:
     from gossip.server.net.tls.policy import TlsPolicy
@@ -98,29 +99,19 @@ class _Claimant:
 
     def claim(self) -> Claim:
         """Find the snapshot that this node may have written, and keep it or set it aside."""
-        if self._store.path.exists():
+        found = find_snapshot(self._store.directory, self._store.address)
+        if found == self._store.path:
             return self._examine(self._store)
-        former = self._find_former_address()
+        former = Address.from_file_name(found.stem) if found else None
         if former is None:
             return Claim(None, ())
         try:
             with closing(SnapshotStore(str(self._store.directory), former)) as other:
                 return self._examine(other)
-        except _SetAsideError:
+        except (_SetAsideError, NewerSnapshotError):
             raise
         except SnapshotStoreError as error:  # a running node has locked the file, or it is another user's
             return Claim(None, [daemon_events.OwnKeyGenerated(former, str(error))])
-
-    def _find_former_address(self) -> Address | None:
-        """Return the address in the name of the snapshot that is most likely this node's."""
-        store = self._store
-        former = find_files_of_former_address(store.directory, store.address, store.path.suffix)
-        # Operator overrides belong to the directory. If it holds a single snapshot, that is this node's, even
-        # if the port has changed too.
-        snapshots = list(store.directory.glob(f"*{store.path.suffix}"))
-        if not former and len(snapshots) != 1:
-            return None
-        return Address.from_file_name((former or snapshots)[0].stem)
 
     def _examine(self, found_in: SnapshotStore) -> Claim:
         """Decide whether the snapshot in `found_in` is this node's own, and act on the answer."""
@@ -132,6 +123,7 @@ class _Claimant:
             )
         if snapshot is None:
             return Claim(None, ())
+        snapshot = upgrade_snapshot(snapshot, self._origin.name or origin_of(snapshot).name or "")
         address = self._store.address
         has_moved = snapshot.address != address
         # An earlier start that was interrupted, or the operator, has renamed the file for this node.
@@ -182,9 +174,9 @@ class _Claimant:
         if self._settings.log.spool_dir:
             _set_spool_aside(Path(self._settings.log.spool_dir).expanduser())
         spools = find_abandoned_spools(original.directory, self._store.address)
-        beside = [
-            original.path.with_suffix(suffix) for suffix in (".spool", ".boot", ".dropped", ".tmp", *SUFFIXES)
-        ]
+        beside = map(
+            original.path.with_suffix, (".spool", ".boot", ".dropped", ".tmp", *CHECK_STATE_SUFFIXES)
+        )
         moved_to = set_files_aside(original.directory, [*spools, *beside, original.path])
         if original is not self._store:
             original.path.with_suffix(".lock").unlink(missing_ok=True)

@@ -3,6 +3,10 @@
 The file has two lines: a header with the SHA-256 of the second line, and the snapshot as JSON. Its mode is
 0600, because it contains the node's private key. A save writes a temporary file, syncs it and renames it, so
 a crash at any moment leaves a loadable file. A damaged file is renamed, never overwritten.
+
+A release may add fields to the snapshot, and older releases skip them. Any other change needs a higher
+version in the header. A node refuses to start from such a file, as after a rollback, and leaves it alone:
+without its snapshot, a drained host would return to service and readmit the addresses that were blocked.
 """
 
 from __future__ import annotations
@@ -20,7 +24,12 @@ from gevent import Greenlet
 from gevent.event import Event as Flag
 from gevent.threadpool import ThreadPool
 
-from gossip.common.config.data_dir import FileLock, quarantine_file, translate_directory_errors
+from gossip.common.config.data_dir import (
+    FileLock,
+    find_files_of_former_address,
+    quarantine_file,
+    translate_directory_errors,
+)
 from gossip.common.util.atomic_file import replace_atomically, sync_directory
 from gossip.common.util.disk import DiskHungError
 from gossip.common.util.exhaustion import run_in_thread
@@ -47,6 +56,10 @@ class SnapshotStoreError(Exception):
     """The data directory cannot be used. The message is one line for the user."""
 
 
+class NewerSnapshotError(SnapshotStoreError):
+    """A later release wrote the file, in a format that this release cannot read."""
+
+
 class DamagedSnapshotError(Exception):
     """The file was not a usable snapshot, and has been renamed to `moved_to`."""
 
@@ -55,12 +68,38 @@ class DamagedSnapshotError(Exception):
         self.moved_to = moved_to
 
 
-class _Header(msgspec.Struct, forbid_unknown_fields=True):
-    """The first line of a snapshot file."""
+class _Header(msgspec.Struct):
+    """The first line of a snapshot file. Every later format must keep `format` and `version`."""
 
     format: str
     version: int
-    sha256: str
+    sha256: object = None
+
+
+def find_snapshot(directory: Path, address: Address) -> Path | None:
+    """Return the file that is most likely the snapshot of the node at `address`, even if it has moved."""
+    own = directory / f"{address.file_name}.json"
+    if own.exists():
+        return own
+    if former := find_files_of_former_address(directory, address, own.suffix):
+        return former[0]
+    # Operator overrides belong to the directory. If it holds a single snapshot, that is this node's, even if
+    # the port has changed too.
+    snapshots = list(directory.glob(f"*{own.suffix}"))
+    return snapshots[0] if len(snapshots) == 1 else None
+
+
+def describe_newer_snapshot(path: Path) -> str:
+    """Return why a node must not start from a file of a later release, or "" for any other file."""
+    with suppress(OSError, ValueError, msgspec.MsgspecError), path.open("rb") as file:
+        header = msgspec.json.decode(file.readline(_CHUNK_BYTES), type=_Header)
+        if header.format == _FORMAT and header.version > _VERSION:
+            return (
+                f"{path} has format version {header.version}, but this release reads only {_VERSION}; "
+                "install the later release that wrote it, or move the file away to start without the node's "
+                "key, drain and blocked addresses"
+            )
+    return ""
 
 
 class SnapshotStore:
@@ -81,8 +120,10 @@ class SnapshotStore:
         """Return the snapshot, or None if there is no file. The snapshot may carry the node's former address.
 
         Rename a damaged file and raise DamagedSnapshotError. Raise SnapshotStoreError if the file cannot be
-        read or renamed.
+        read or renamed, or has a newer format.
         """
+        if problem := describe_newer_snapshot(self.path):
+            raise NewerSnapshotError(problem)
         try:
             with self.path.open("rb") as file:
                 return _decode_body(_read_verified_body(file))

@@ -60,7 +60,7 @@ MODULES = {
         address_choice address_watch banner hangup log_reload log_status network_wait parent run wiring
     """,
     "gossip.server": """
-        api check_config check_state_files daemon drain_file feature_set reload reload_steps requirements
+        api check_config daemon drain_file feature_set older_formats reload reload_steps requirements
         restart_rules restore retire_query seed_check snapshot_store start_error tls_setup
     """,
     "gossip.server.commands": """

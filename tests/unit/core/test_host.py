@@ -3,7 +3,6 @@
 from random import Random
 
 import pytest
-from msgspec.structs import replace
 
 from gossip.core import events as ev
 from gossip.core.host import DisplacedHost, is_same_host, parse_host_id
@@ -176,12 +175,3 @@ def test_a_retired_host_is_recognised_by_its_key_after_a_restart(life, former_ho
     world.node = world.new_node(saved=world.node.snapshot(world.now))
     (added,) = (each for each in take_address(world, life=life).events if isinstance(each, ev.MemberAdded))
     assert added.former_host == former_host
-
-
-def test_a_replaced_host_in_an_older_snapshot_is_not_expected_back():
-    world = with_database()
-    world.connect_and_reply(C, world.record(C, name="db-1"))
-    world.connect_and_reply(A, world.record(A, age_s=0, name="db-1", leaving=True))
-    assert len([*world.node.views.iter_absent(world.now)]) == 1
-    world.node = world.new_node(saved=replace(world.node.snapshot(world.now), forgotten=None))
-    assert [*world.node.views.iter_absent(world.now)] == []

@@ -7,9 +7,10 @@ from msgspec.structs import replace
 
 from gossip.core.membership.local_node import Identity
 from gossip.core.origin import Origin, find_copy_evidence
-from gossip.core.snapshot import Snapshot, origin_of
+from gossip.core.snapshot import Snapshot
 from gossip.core.views.models import HistoryEntry
 from gossip.core.wire.address import Address
+from gossip.server.older_formats import origin_of
 
 HERE, THERE = Address("10.0.0.1", 5001), Address("10.0.0.2", 5001)
 NAMED = Origin(name="web-1", hostname="one", machine_id="1")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from random import Random
 
 import msgspec
@@ -87,45 +86,28 @@ snapshots = st.builds(
 )
 
 
-def test_health_is_stored_in_a_form_that_older_releases_read() -> None:
+def test_the_health_of_a_member_is_stored() -> None:
     world = NodeHarness()
     other = NodeHarness(own=A)
     for name in ("web", "db"):
         other.node.set_health_check_result(name, "HTTP 503", other.now)
     world.connect_and_reply(A, other.node.local_record)
     snapshot = msgspec.json.encode(world.node.snapshot(world.now))
-    (member,) = json.loads(snapshot)["members"]
-    health = other.node.local_record.health_failure
-    assert health is not None and [health.since, health.why] in member["word"]
     world.node = world.new_node(saved=msgspec.json.decode(snapshot, type=Snapshot))
     (_, view) = world.node.views.members(world.now)
     assert [each.name for each in view.failing] == ["web", "db"]
 
 
-def test_a_problem_is_stored_so_that_older_releases_parse_its_record_again():
+def test_the_problems_of_a_member_are_stored():
     world = NodeHarness()
     other = NodeHarness(own=A)
     problems = (FailingCheck("gossipd:unsaved", 9, "full", ()),)
     other.node.set_problems(problems, other.now)
     world.connect_and_reply(A, other.node.local_record)
     snapshot = msgspec.json.encode(world.node.snapshot(world.now))
-    (member,) = json.loads(snapshot)["members"]
-    assert [9, ""] in member["word"]
     world.node = world.new_node(saved=msgspec.json.decode(snapshot, type=Snapshot))
     (_, view) = world.node.views.members(world.now)
     assert (view.problems, view.unhealthy_since) == (problems, None)
-
-
-def test_reserved_tags_stored_by_an_older_release_are_parsed_again() -> None:
-    world = NodeHarness()
-    announced = world.record(A, tags={"gossipd.calls": "sealed"})
-    snapshot = replace(
-        world.node.snapshot(world.now),
-        members=(PersistedMember(announced.entry, announced, "user"),),
-    )
-    world.node = world.new_node(saved=snapshot)
-    (_, view) = world.node.views.members(world.now)
-    assert view.tags == {}
 
 
 @given(snapshots, st.integers(0, 50), st.floats(0.0, 1e6))

@@ -7,6 +7,7 @@ import hashlib
 import json
 import os
 import random
+import re
 import shutil
 import signal
 import subprocess
@@ -214,7 +215,9 @@ def test_a_file_with_any_byte_changed_is_set_aside(store: SnapshotStore) -> None
     whole = store.path.read_bytes()
     for at in range(len(whole)):
         for bit in (1, 0x20, 0x80):
-            assert set_aside(store, whole[:at] + bytes([whole[at] ^ bit]) + whole[at + 1 :])
+            changed = whole[:at] + bytes([whole[at] ^ bit]) + whole[at + 1 :]
+            if not re.search(rb'^[^\n]*"version":[3-9],', changed):  # that looks like a newer format
+                assert set_aside(store, changed)
 
 
 @given(
@@ -241,7 +244,6 @@ def body_of(store: SnapshotStore, expected: Snapshot) -> bytes:
         (OLD, {"version": 1}, (b"", b""), "version 1"),
         (OLD, {"format": "another"}, (b"", b""), "'another'"),
         (OLD, {"sha256": "0" * 64}, (b"", b""), "digest"),
-        (OLD, {"more": 1}, (b"", b""), "more"),
         (OLD, {}, (b"10.0.0.1", b"0.0.0.0"), "unspecified"),
         (OLD, {}, (b"10.0.0.9", b"10.0.0.09"), "leading zeros"),
         (OLD, {}, (b'"members"', b'"Members"'), "members"),
@@ -260,6 +262,14 @@ def test_intact_file_with_invalid_contents_is_set_aside(
     store.path.write_bytes(signed(body.replace(*change), **header))
     with pytest.raises(DamagedSnapshotError, match=f"(?i){reason}"):
         store.load()
+
+
+def test_file_of_a_newer_format_is_refused_and_left_alone(store: SnapshotStore) -> None:
+    data = signed(body_of(store, OLD), version=3, compression="none")
+    store.path.write_bytes(data)
+    with pytest.raises(SnapshotStoreError, match="has format version 3, but this release reads only 2"):
+        store.load()
+    assert store.path.read_bytes() == data
 
 
 def test_file_from_before_overrides_existed_is_loaded(store: SnapshotStore) -> None:

@@ -10,6 +10,8 @@ to the segments, each sink has an offset file with its position and a dead-lette
 - A killed process or a full disk can leave a partial line after `end`. It is never read, and is overwritten.
 - A full spool deletes its oldest segment, but appends that segment's `events_dropped` lines again. They have
   the only count of the events that never reached the spool.
+- A release that changes the format must first put a higher `version` into the offset files. This release then
+  refuses to open the spool, because it would send events twice, or truncate and delete those it cannot read.
 """
 
 from __future__ import annotations
@@ -43,6 +45,7 @@ from gossip.core.wire.address import Address
 from gossip.server.log.daemon_events import SpoolDamaged
 from gossip.server.log.destinations import Destination
 from gossip.server.log.writer import LogOpenError
+from gossip.server.older_formats import rename_offset_file
 
 _SEGMENTS: Final = 16  # in a full spool; to make room, the whole oldest one is deleted
 _SEGMENT_MIN_BYTES = 64 * 1024
@@ -90,6 +93,8 @@ class Spool(Destination):
         self.damaged = deque[SpoolDamaged]()  # waiting to be logged by a shipper
         with translate_directory_errors("log.spool_dir", str(directory), _IN_USE, LogOpenError):
             self.directory = Path(directory).expanduser()
+            if problem := describe_newer_spool(self.directory):
+                raise LogOpenError(problem)
             self._lock = self._wait_for_lock(lock_wait_s)
             try:
                 self._recover()
@@ -301,10 +306,18 @@ def _read_whole_lines(path: Path, offset: int, max_bytes: int, available: int) -
 # The position of each sink.
 
 OFFSET_SUFFIX: Final = ".offset"
+_VERSION: Final = 1  # of the whole spool
 _OFFSET_BYTES: Final = 512  # or a multiple, so that later positions have room
 
 
-class SinkOffset(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class _OffsetFormat(msgspec.Struct):
+    """The keys that every later format of the offset file must keep. The first format omits `version`."""
+
+    sink: object  # in a shared directory, a file without it may be another program's
+    version: int = _VERSION
+
+
+class SinkOffset(msgspec.Struct, frozen=True):
     """A sink's saved position and counters. Every earlier event was accepted, refused or dropped.
 
     The field names are the keys of the offset file.
@@ -320,11 +333,22 @@ class SinkOffset(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 def offset_path(directory: Path, sink: Sink) -> Path:
     """Return the path of a sink's offset file, first renaming one whose older name contained URL secrets."""
     path = directory / f"{sink.key}{OFFSET_SUFFIX}"
-    older = next(directory.glob(f"*-{sink.digest}{OFFSET_SUFFIX}"), path)
-    if older != path and not path.exists():
-        with suppress(OSError):  # then everything is sent again
-            older.rename(path)
+    rename_offset_file(path, sink.digest)
     return path
+
+
+def describe_newer_spool(directory: Path) -> str:
+    """Return why a node must not open a spool of a later release, or "" for any other directory."""
+    for path in directory.glob(f"*{OFFSET_SUFFIX}"):
+        with suppress(OSError, ValueError, msgspec.MsgspecError), path.open("rb") as file:
+            version = msgspec.json.decode(file.read(_READ_BYTES), type=_OffsetFormat).version
+            if version > _VERSION:
+                return (
+                    f"the spool {directory} has format version {version}, but this release reads only "
+                    f"{_VERSION}; install the later release that wrote it, or move the directory away to "
+                    "start without its unsent events"
+                )
+    return ""
 
 
 def load_offset(path: Path) -> SinkOffset | None:

@@ -191,6 +191,18 @@ def test_a_damaged_offset_does_not_prevent_the_start(damaged: bytes, spool: Spoo
     third.release()
 
 
+def test_a_spool_of_a_newer_format_is_not_opened(tmp_path: Path) -> None:
+    (tmp_path / "a.offset").write_bytes(b'{"sink":"a","version":2}')
+    with pytest.raises(LogOpenError, match="has format version 2, but this release reads only 1"):
+        Spool(tmp_path, 1 << 20)
+    assert [path.name for path in tmp_path.iterdir()] == ["a.offset"]
+
+
+def test_a_key_that_a_later_release_adds_to_an_offset_is_skipped(tmp_path: Path) -> None:
+    (tmp_path / "a.offset").write_bytes(b'{"sink":"a","byte":7,"line":1,"retried":2}')
+    assert load_offset(tmp_path / "a.offset") == SinkOffset("a", 7, 1)
+
+
 def test_a_damaged_offset_is_none(tmp_path: Path) -> None:
     path = tmp_path / "a.offset"
     assert load_offset(path) is None

@@ -7,7 +7,7 @@ from time import time
 import pytest
 
 from gossip.core.snapshot import CheckState
-from gossip.server.check_state_files import SUFFIXES
+from gossip.server.older_formats import CHECK_STATE_SUFFIXES
 from tests.support.peers import ON_LOOPBACK, free_addresses
 
 pytestmark = ON_LOOPBACK
@@ -54,14 +54,9 @@ def test_a_damaged_file_counts_as_empty(start, tmp_path, address, damaged, intac
     assert node.daemon.check_state == CheckState(**{intact: getattr(STATE, intact)})
 
 
-def test_the_files_are_read_once_and_stay_while_a_rollback_needs_them(start, tmp_path, address):
-    node = start(address, name="lb", data_dir=str(tmp_path))
-    for state, kept in (
-        (CheckState(abandoned=STATE.abandoned), [".abandoned", ".starting"]),
-        (CheckState(), []),
-    ):
-        node.daemon.set_check_state(state)
-        node.shut_down()
+def test_the_files_are_deleted_once_the_snapshot_has_their_state(start, tmp_path, address):
+    for kept in ([".abandoned", ".starting"], []):
         node = start(address, name="lb", data_dir=str(tmp_path))
-        assert node.daemon.check_state == state
-        assert [each for each in list_suffixes(tmp_path) if each in SUFFIXES] == kept
+        assert node.daemon.check_state == STATE
+        assert [each for each in list_suffixes(tmp_path) if each in CHECK_STATE_SUFFIXES] == kept
+        node.shut_down()
