@@ -753,10 +753,7 @@ class Node:
         return self._finish(out, now)
 
     def send_notifier_event(self, name: str, text: str, now: Instant) -> Output:
-        """Broadcast an internal event to the nodes that send alerts. Raise ValueError over the rate limit.
-
-        Versions that do not know these events only forward them.
-        """
+        """Broadcast an internal event to the nodes that send alerts. Raise ValueError over the rate limit."""
         out = Output()
         message = self.messages.create_event(INTERNAL_NAME_PREFIX + name, text, {RECEIVERS_TAG: "all"}, now)
         self._broadcaster.broadcast(out, message.line)
@@ -849,7 +846,7 @@ class Node:
         self.anti_entropy.start_audits(out, now)
         if any(isinstance(event, ev.MemberBlacklisted | ev.MemberMissing) for event in out.events):
             # A partition event goes first, because it explains the deaths that follow.
-            has_streams = self.membership.hears_a_neighbour()
+            has_streams = self.membership.has_live_neighbour()
             out.events[:0] = self._self_check.check_partition(now.mono, has_streams=has_streams)
         removals = (ev.MemberBlacklisted, ev.MemberBlocked, ev.MemberExcluded)
         for peer in [event.member for event in out.events if isinstance(event, removals)]:

@@ -87,7 +87,7 @@ class Membership:
         self.candidates = Candidates(settings, self.table)
         self.tombstones = Tombstones(settings, rng)
         self.hosts = Hosts(settings, self.table, self.tombstones, self)
-        self.presumed = PresumedHosts(self.table, self.tombstones, self._iter_heard_neighbours)
+        self.presumed = PresumedHosts(self.table, self.tombstones, self._iter_live_neighbours)
         self.restored: dict[Address, None] = {}  # the members that are RESTORED
         self.detector = FailureDetector(settings, rng)
         self.flapping = FlapDetector()
@@ -226,12 +226,8 @@ class Membership:
         events = self.hosts.follow_up_removal(tombstone, now)
         if tombstone.has_died:
             events += self.presumed.observe_death(tombstone, self._count_failing)
-        if tombstone.is_presumed and self.hears_a_neighbour():
-            # All streams lead to this host, and so may the next pulls. One probe tells if the network works.
-            own_ip = self.table.local_record.address.host
-            others = (each for each in self.table if each.host != own_ip and each not in self.detector)
-            if peer := next(others, None):
-                self.schedule_probe(peer, now)
+        if peer := self.presumed.choose_network_probe(tombstone, self.detector):
+            self.schedule_probe(peer, now)
         tombstone.is_flap = is_flap
         return events + self._count_flap(address, now) if is_flap else events
 
@@ -514,18 +510,18 @@ class Membership:
         """Return whether a member shares the IPv4 address or IPv6 /64 of `host`."""
         return self.table.count_on_network(Address(host, 1)) > 0
 
-    def hears_a_neighbour(self) -> bool:
+    def has_live_neighbour(self) -> bool:
         """Return whether a stream is open with a peer that is neither suspected nor dead."""
-        return any(self._iter_heard_neighbours())
+        return any(self._iter_live_neighbours())
 
-    def _iter_heard_neighbours(self) -> Iterator[Address]:
+    def _iter_live_neighbours(self) -> Iterator[Address]:
         for peer in self._neighbours():
             if not self.detector.has_open_suspicion(peer) and peer not in self.tombstones:
                 yield peer
 
     def _is_isolated(self) -> bool:
         """Return whether several members and all neighbours fail at once: the fault is probably here."""
-        return not self.hears_a_neighbour() and self._count_failing() > 1
+        return not self.has_live_neighbour() and self._count_failing() > 1
 
     def _count_failing(self) -> int:
         return len(self.tombstones.latest_lost()) + self.detector.open_suspicion_count

@@ -2,7 +2,7 @@
 
 A node whose gossip port is blocked sees every peer die, and cannot tell that from a real outage. If service
 discovery believed those deaths, one firewall rule would empty a load balancer whose servers all work. So a
-death counts for discovery only if this node still hears a neighbour. Otherwise the host is *presumed*, until
+death counts for discovery only if this node has a live neighbour. Otherwise the host is *presumed*, until
 the node has been in touch with some peer for long enough to have found the host again. A node on this host,
 such as a program's own, says nothing about the network, and so does not vouch for the death of another host.
 
@@ -12,7 +12,7 @@ Times are monotonic seconds.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from math import inf
 from typing import Literal
 
@@ -32,15 +32,15 @@ _SETTLING_S = 10.0  # the time needed to find live members again after a partiti
 class PresumedHosts:
     """Decide how, and for how long, discovery lists the hosts whose tombstones have `is_presumed`.
 
-    `list_heard` yields the peers that have an open stream and are not suspected.
+    `iter_neighbours` yields the peers that have an open stream and are not suspected.
     """
 
     def __init__(
-        self, table: MemberTable, tombstones: Tombstones, list_heard: Callable[[], Iterable[Address]]
+        self, table: MemberTable, tombstones: Tombstones, iter_neighbours: Callable[[], Iterable[Address]]
     ) -> None:
         self._table = table
         self._tombstones = tombstones
-        self._list_heard = list_heard
+        self._iter_neighbours = iter_neighbours
         self._latest: Tombstone | None = None  # of the presumed hosts, if there are any
         self._in_touch_since = inf
         self.presumption: Presumption = "unsure"
@@ -57,7 +57,7 @@ class PresumedHosts:
         A node that is cut off loses its members a few at a time. If those that it has not yet probed ranked
         higher meanwhile, the last of fifty servers would get the traffic of all.
         """
-        if self._hears_other_host(tombstone) or not self._is_latest(tombstone):
+        if self._has_neighbour_elsewhere(tombstone) or not self._is_latest(tombstone):
             return []
         has_peers = any(self._iter_other_hosts(tombstone))
         if has_peers and count_failing() < 2:  # a node need not have streams
@@ -68,12 +68,23 @@ class PresumedHosts:
         tombstone.is_presumed = True
         return events
 
+    def choose_network_probe(self, tombstone: Tombstone, suspects: Container[Address]) -> Address | None:
+        """Return a member on another host to probe, if a host is presumed although streams are open.
+
+        All of those streams lead to this host, and so may the next pulls. One probe shows whether the network
+        works.
+        """
+        if not (tombstone.is_presumed and any(self._iter_neighbours())):
+            return None
+        own_ip = self._table.local_record.address.host
+        return next((each for each in self._table if each.host != own_ip and each not in suspects), None)
+
     def tick(self, now: float) -> list[Event]:
         """Notice that the node is in touch with a peer again, and a while later believe the deaths."""
         if (latest := self._latest) is None:
             return []
         peers = [*self._iter_other_hosts(latest)]
-        if self._hears_other_host(latest) or any(each.alive_at > latest.since for each in peers):
+        if self._has_neighbour_elsewhere(latest) or any(each.alive_at > latest.since for each in peers):
             self._in_touch_since = min(self._in_touch_since, now)
         elif peers and self._in_touch_since == inf:
             return []
@@ -98,8 +109,8 @@ class PresumedHosts:
         own_ip = self._table.local_record.address.host
         return peer.host != own_ip or lost.address.host == own_ip
 
-    def _hears_other_host(self, lost: Tombstone) -> bool:
-        return any(self._proves_network(peer, lost) for peer in self._list_heard())
+    def _has_neighbour_elsewhere(self, lost: Tombstone) -> bool:
+        return any(self._proves_network(peer, lost) for peer in self._iter_neighbours())
 
     def _iter_other_hosts(self, lost: Tombstone) -> Iterable[Member]:
         return (each for each in self._table.members.values() if self._proves_network(each.address, lost))
