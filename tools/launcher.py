@@ -17,17 +17,9 @@ from typing import Any, Final
 from gossip.client.subprocesses import GOSSIPD_SCRIPT, gossipd_command
 from gossip.lab.load.target import HOST, process_group
 
-_BASELINE_COMMITS: Final = {  # oldest first
-    "0.11.0": "2d92441f",
-    "0.12.0": "65729dd5",
-    "0.13.0": "a65c9191",
-    "0.14.0": "d4577183",
-    "0.15.0": "9e268b56",
-    "0.16.0": "82f057d0",
-}
-# The release with which every benchmark compares this checkout: by default, the latest. An earlier one shows
-# whether small losses have added up over several releases.
-BASELINE_VERSION: Final = os.environ.get("GOSSIPD_BASELINE") or list(_BASELINE_COMMITS)[-1]
+# The latest release, with which the benchmarks and the compatibility tests compare this checkout.
+BASELINE_VERSION: Final = "0.16.0"
+BASELINE_COMMIT: Final = "82f057d0"
 _ARCHIVES: Final = GOSSIPD_SCRIPT.parent / "tests/compat/released"
 
 
@@ -97,10 +89,8 @@ def unpack_baseline(parent: Path) -> Path:
 
     Both versions are compiled to bytecode, which would otherwise count as CPU time of the first start.
     """
-    if BASELINE_VERSION not in _BASELINE_COMMITS:
-        sys.exit(f"GOSSIPD_BASELINE is {BASELINE_VERSION}; choose from {', '.join(_BASELINE_COMMITS)}")
     directory = parent / BASELINE_VERSION
-    unpack_release(_BASELINE_COMMITS[BASELINE_VERSION], directory)
+    unpack_release(BASELINE_COMMIT, directory)
     packages = (directory / "gossip", GOSSIPD_SCRIPT.parent / "gossip")
     subprocess.run((sys.executable, "-m", "compileall", "-q", *packages), check=True, capture_output=True)
     return directory / "gossipd.py"

@@ -1,15 +1,12 @@
-"""The released versions, as programs that run beside today's.
+"""The latest release, as a program that runs beside today's.
 
-`released/` has their sources, because CI and some clones have no history. The archives of the older versions
-omit the simulator and the web UI. To add a release:
+`released/` has its source, because CI and some clones have no history. To make a new release the baseline:
 
     git archive COMMIT gossipd.py gossip config | xz -9 > tests/compat/released/gossipd-COMMIT.tar.xz
 
-Then add its class to `ALL_RELEASED`, and its commit to `tools/launcher.py` and `docs/internals/RELEASES.md`.
-Record its contract as `promises.py` explains, and empty `differences.toml` and `ADDITIONS` in
-`test_additions.py`, because it is the new baseline.
-
-Behaviour is compared only with the baseline, `PREVIOUS`. Stored data is opened for `ALL_RELEASED`.
+Delete the former archive, and name the release in `tools/launcher.py` and `docs/internals/RELEASES.md`.
+Record its data as `record_data.py` explains, and its contract as `promises.py` does. Empty `differences.toml`
+and `ADDITIONS` in `test_additions.py`.
 """
 
 from __future__ import annotations
@@ -22,7 +19,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from tests.support.processes import ROOT, Node, Process
-from tools.launcher import unpack_release
+from tools.launcher import BASELINE_COMMIT, BASELINE_VERSION, unpack_release
 
 FOLDER = Path(__file__).with_name("released")
 _UNPACKED = ROOT / ".pytest_cache" / "released"  # shared by all workers and runs, and so is the bytecode
@@ -56,10 +53,11 @@ def run_there(commit: str, *command: str | Path, text: str = "") -> str:
     return done.stdout
 
 
-class Released(Node):
-    """A node of the first released version."""
+class PreviousRelease(Node):
+    """A node of the latest release."""
 
-    commit = "7677a42"
+    version = BASELINE_VERSION
+    commit = BASELINE_COMMIT
     program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
 
     def __init__(self, *args: object, **popen: object) -> None:
@@ -70,112 +68,4 @@ class Released(Node):
         Process.kill(self)  # today's schema may want more of each event
 
 
-class LaterReleased(Released):
-    """A node of the second one."""
-
-    commit = "478c47e"
-    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
-
-
-class Version030(Released):
-    """A node of version 0.3.0."""
-
-    commit = "4a20169"
-    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
-
-
-class Version051(Released):
-    """A node of version 0.5.1."""
-
-    commit = "22c545da"
-    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
-
-
-class Version070(Released):
-    """A node of version 0.7.0."""
-
-    commit = "c56cba75"
-    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
-
-
-class Version080(Released):
-    """A node of version 0.8.0."""
-
-    commit = "5e872c5a"
-    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
-
-
-class Version090(Released):
-    """A node of version 0.9.0."""
-
-    commit = "1f04671e"
-    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
-
-
-class Version0100(Released):
-    """A node of version 0.10.0."""
-
-    commit = "e155e064"
-    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
-
-
-class Version0110(Released):
-    """A node of version 0.11.0."""
-
-    commit = "2d92441f"
-    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
-
-
-class Version0120(Released):
-    """A node of version 0.12.0."""
-
-    commit = "65729dd5"
-    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
-
-
-class Version0130(Released):
-    """A node of version 0.13.0."""
-
-    commit = "a65c9191"
-    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
-
-
-class Version0140(Released):
-    """A node of version 0.14.0."""
-
-    commit = "d4577183"
-    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
-
-
-class Version0150(Released):
-    """A node of version 0.15.0."""
-
-    commit = "9e268b56"
-    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
-
-
-class Version0160(Released):
-    """A node of version 0.16.0."""
-
-    version = "0.16.0"
-    commit = "82f057d0"
-    program = (sys.executable, str(folder_of(commit) / "gossipd.py"))
-
-
-ALL_RELEASED = (
-    Released,
-    LaterReleased,
-    Version030,
-    Version051,
-    Version070,
-    Version080,
-    Version090,
-    Version0100,
-    Version0110,
-    Version0120,
-    Version0130,
-    Version0140,
-    Version0150,
-    Version0160,
-)
-PREVIOUS = ALL_RELEASED[-1]
+PREVIOUS = PreviousRelease

@@ -9,13 +9,12 @@ import shutil
 from contextlib import closing
 
 import msgspec
-import pytest
 
 from gossip.core.states import Cause
 from gossip.core.wire.address import Address
 from gossip.features.hooks.state import SavedReports, index_by_key
 from gossip.server.snapshot_store import SnapshotStore
-from tests.compat.released_version import ALL_RELEASED, FOLDER, Version0120
+from tests.compat.released_version import FOLDER, PREVIOUS
 from tests.support.core import changes
 from tests.support.hooked_node import HookedNode
 from tests.support.polling import wait_until
@@ -56,12 +55,9 @@ def stop_with_queued_runs(spawn, home, released, ports):
     assert observer.stop() == 0
 
 
-@pytest.mark.parametrize(
-    "released", ALL_RELEASED[ALL_RELEASED.index(Version0120) :], ids=lambda kind: kind.commit
-)
-def test_an_upgraded_node_makes_up_for_the_queued_runs(spawn, tmp_path, released):
+def test_an_upgraded_node_makes_up_for_the_queued_runs(spawn, tmp_path):
     ports = free_ports(1 + len(PEERS))
-    stop_with_queued_runs(spawn, tmp_path, released, ports)
+    stop_with_queued_runs(spawn, tmp_path, PREVIOUS, ports)
     (tmp_path / "hook").write_text(RECORD_RUN)
     observer = spawn(Node, ports[0], *OBSERVER, *LONG_TIMEOUTS)
     observer.wait_event("hook_finished", len(QUEUED))

@@ -1,18 +1,16 @@
-"""The latest release beside today's code, in one cluster and as a client, and the data of every release."""
+"""The latest release beside today's code, in one cluster and as a client."""
 
 from __future__ import annotations
 
 import json
-import socket
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from gossip import Cluster
-from tests.compat.released_version import ALL_RELEASED, FOLDER, PREVIOUS, Released, run_there
+from tests.compat.released_version import FOLDER, PREVIOUS, run_there
 from tests.support.polling import wait_until
-from tests.support.processes import HOST, HeadlessNode, Node, Spawn, free_ports, settings
+from tests.support.processes import Node, Spawn, free_ports, settings
 
 Seen = dict[str, tuple[int, dict[str, str], str]]
 
@@ -28,17 +26,6 @@ def seen_by(node: Node) -> Seen:
 
     rows = json.loads(node.ask("members --json")[0])
     return {row["name"]: (row["state"], chosen(row["tags"]), row["status"]) for row in rows}
-
-
-# The sentences for people in `history --json`: as releases up to 0.5.2 word them, and as they are now.
-REWORDED = {
-    "has state 7, before 0": "changed state from 0 to 7",
-    "was blocked by hand": "was blocked by an operator",
-}
-
-
-def history_of(node: Node) -> list[dict[str, Any]]:
-    return list(json.loads(node.ask("history --all --json")[0]))
 
 
 def all_see(nodes: list[Node], expected: Seen) -> None:
@@ -124,51 +111,19 @@ def test_a_node_of_the_released_version_serves_todays_programs(spawn: Spawn) -> 
         assert (cluster.me.name, cluster.me.state, cluster.me.tags) == ("web-1", 7, {"role": "api"})
 
 
-@pytest.mark.parametrize("released", ALL_RELEASED, ids=lambda kind: kind.commit)
-def test_a_data_folder_of_the_released_version_opens_whole(
-    spawn: Spawn, tmp_path: Path, released: type[Released]
-) -> None:
-    peer: Node = spawn(HeadlessNode, free_ports(1)[0], "--name", "peer")
-    port, sink, blocked = free_ports(3)
-    own = settings(node__data_dir=tmp_path / "data", log__sinks=f"tcp://{HOST}:{sink}", log__retry_max_s=0.5)
-    old: Node = spawn(released, port, "--name", "web-1", *own, "--join", peer.address)
-    wait_until(lambda: seen_by(old).keys() == {"web-1", "peer"}, "the member")
-    for line in ("state 7", "tags rack=r7", f"block {HOST}:{blocked}"):
-        old.ask(line)
-    happened = []
-    if released is not Released:
-        old.ask("drain new disk")
-        happened = history_of(old)
-        assert happened[-1]["kind"] == "ill", happened
-    assert old.stop() == 0
-
-    new: Node = spawn(Node, port, "--name", "web-1", *own)
-    assert seen_by(new)["web-1"] == (7, {"rack": "r7"}, "ok")
-    assert seen_by(new)["peer"][0] == 0
-    assert new.ask("blacklist --blocked")[-1].startswith(f"{HOST}:{blocked}")
-    kept = history_of(new)
-    assert all(each | {"what": REWORDED.get(each["what"], each["what"])} in kept for each in happened)
-    peer.wait_event("member_forgiven", member=new.address)
-    assert not peer.events("key_changed")
-    with socket.create_server((HOST, sink)) as server:
-        server.settimeout(60)
-        with server.accept()[0] as sock, sock.makefile("rb") as lines:
-            sock.settimeout(60)
-            unsent = map(json.loads, lines)
-            assert next(event for event in unsent if event["event"] == "own_state_set")["state"] == 7
-            assert next(event for event in unsent if event["event"] == "member_blocked")
-
-
 def test_a_released_version_opens_todays_data_folder(spawn: Spawn, tmp_path: Path) -> None:
     """So one can go back after an upgrade."""
     peer: Node = spawn(Node, free_ports(1)[0], "--name", "peer")
+    peer.ask("drain new disk")
     port, own = free_ports(1)[0], settings(node__data_dir=tmp_path, hooks__run=json.dumps(["true"]))
     new: Node = spawn(Node, port, "--name", "web-1", *own, "--join", peer.address)
     wait_until(lambda: seen_by(new).keys() == {"web-1", "peer"}, "the member")
     new.ask("tags rack=r7")
     assert new.stop() == 0
+    peer.kill()
 
     old: Node = spawn(PREVIOUS, port, "--name", "web-1", *own)
     assert not old.events("snapshot_damaged")
     assert seen_by(old)["web-1"] == (0, {"rack": "r7"}, "ok")
-    assert seen_by(old).keys() == {"web-1", "peer"}
+    rows = json.loads(old.ask("members --json")[0])
+    assert {row["name"]: row["drained"] for row in rows} == {"web-1": None, "peer": "new disk"}

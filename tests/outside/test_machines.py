@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -14,10 +13,10 @@ import pytest
 
 from gossip.common.util.manifest import list_installed_files
 from gossip.ops.deploy.layout import MANUAL_INSTALL_GLOBS
-from tests.compat.released_version import PREVIOUS, LaterReleased, Released, Version0110, Version090, unpack
+from tests.compat.released_version import PREVIOUS
 from tests.outside.programs import debian
 from tests.support.deploy.containers import ContainerHost, ContainerSite, container_hosts
-from tests.support.deploy.used_clone import TOKEN, copy_project, plant_secrets
+from tests.support.deploy.used_clone import copy_project
 from tests.support.doc_samples import sample
 from tests.support.polling import wait_until
 from tests.support.processes import ROOT
@@ -312,13 +311,9 @@ def test_the_manuals_override_allows_dns_on_port_53(machine: ContainerHost, pack
         assert "status: REFUSED" in machine.site.run_as_operator(f"{dig} {transport} example.org")
 
 
-# The released versions. Their sources are in the history, which not every copy has.
+# The latest release. Its whole source is in the history, which not every copy has.
 
 HISTORY = os.environ.get("GOSSIPD_HISTORY", ROOT)  # `.ci/run` works in a copy, and names the clone here
-FIRST = Released.commit
-SECOND = LaterReleased.commit
-LATEST = PREVIOUS.commit
-OLD_LAYOUT = Version090.commit  # most of its modules have moved since
 DIGEST_MODULES = "find . -name '*.py' -not -path './manual/*' -not -path './shipped/*' -exec sha256sum {} +"
 
 
@@ -350,36 +345,11 @@ def copy_by_hand(machine: ContainerHost, source: Path) -> None:
     machine.run("python3 -m venv --without-pip /opt/gossipd/.venv")
 
 
-@pytest.mark.parametrize("way", ["over ssh", "package", "in place"])
-def test_an_upgrade_removes_the_secrets_that_0_11_0_copied(site, machine, package, tmp_path, way):
-    old = shutil.copytree(unpack(Version0110.commit), tmp_path / "old")
-    shutil.copy(ROOT / "requirements" / "node.txt", old / "requirements.txt")
-    plant_secrets(old)
-    site.run_as_operator(f"{sys.executable} {old}/gossipd.py install root@{machine.ip}")
-    machine.run("gossipd call state 7")
-    search = f"grep -rl {TOKEN} /opt/ /etc/gossipd /var/tmp"
-    assert "shipped/cluster.secret" in machine.run(search)
-
-    if way == "over ssh":
-        machine.run("mkdir -p /usr/lib/gossipd/lib/python3.11/site-packages/gossip")
-        assert "older Debian package" in site.run_as_operator(f"gossipd install root@{machine.ip}")
-        machine.run("mv /opt /srv; ln -s /srv/opt /opt; gossipd install")  # the copy must not remove itself
-    elif way == "package":
-        machine.run(f"{INSTALL} {machine.upload(package)}")
-    else:
-        copy_by_hand(machine, copy_project(tmp_path / "new"))
-        machine.run("/opt/gossipd/.venv/bin/python /opt/gossipd/gossipd.py install")
-        assert "ExecStart=/opt/gossipd/.venv/" in machine.run("systemctl cat gossipd")
-    assert machine.run(search, status=1) == ""
-    wait_until(lambda: state_of(machine) == "7", lambda: machine.run("journalctl -u gossipd"))
-
-
 @pytest.mark.long
-@pytest.mark.parametrize("commit", [SECOND, LATEST])
 def test_a_release_upgrades_and_rolls_back_with_packages(
-    machine: ContainerHost, package: Path, tmp_path: Path, commit: str
+    machine: ContainerHost, package: Path, tmp_path: Path
 ) -> None:
-    released = source_of(commit, tmp_path)
+    released = source_of(PREVIOUS.commit, tmp_path)
     older = machine.upload(built(released), "gossipd_older.deb")
     machine.run(f"{INSTALL} {older}; gossipd install {OPEN} --listen {machine.ip}")
     machine.run("gossipd call state 7; gossipd call block 10.9.0.77:5001; systemctl restart gossipd")
@@ -393,9 +363,8 @@ def test_a_release_upgrades_and_rolls_back_with_packages(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", [OLD_LAYOUT, LATEST])
-def test_a_release_upgrades_and_rolls_back_over_ssh(site, machine, tmp_path, commit):
-    released = source_of(commit, tmp_path)
+def test_a_release_upgrades_and_rolls_back_over_ssh(site, machine, tmp_path):
+    released = source_of(PREVIOUS.commit, tmp_path)
     older = f"{sys.executable} {released}/gossipd.py"
     site.run_as_operator(f"{older} install root@{machine.ip}")
     machine.run("gossipd call state 7; gossipd call block 10.9.0.77:5001; systemctl restart gossipd")
@@ -407,38 +376,6 @@ def test_a_release_upgrades_and_rolls_back_over_ssh(site, machine, tmp_path, com
         assert_kept(machine, key)
         assert read_pid() != pid
         assert_has_modules(machine, "/opt/gossipd/lib", source)
-
-
-@pytest.mark.long
-def test_first_release_upgrades_over_ssh_rolls_back_and_upgrades_with_a_package(
-    site: ContainerSite, machine: ContainerHost, package: Path, tmp_path: Path
-) -> None:
-    first = source_of(FIRST, tmp_path)
-    copy_by_hand(machine, first)
-    machine.run(
-        "useradd --system --home-dir /var/lib/gossipd --shell /usr/sbin/nologin gossipd; mkdir /etc/gossipd"
-    )
-    machine.run(
-        "cat >/etc/gossipd/gossipd.toml", text=f'node.listen = "{machine.ip}:5001"\nhttp.listen = ":5101"\n'
-    )
-    start = (
-        f"cp /opt/gossipd/config/gossipd.service {UNITS}; systemctl daemon-reload; systemctl enable gossipd; "
-    )
-    machine.run(f"{start} systemctl start gossipd")
-    call = "runuser -u gossipd -- /opt/gossipd/.venv/bin/python /opt/gossipd/gossipd.py call"
-    for command in ("state 7", "block 10.9.0.77:5001"):
-        machine.run(f"{call} {command} --socket /run/gossipd/control.sock")
-    machine.run("systemctl restart gossipd")
-    key = machine.run(KEY)
-    site.run_as_operator(f"gossipd install root@{machine.ip}")
-    assert_kept(machine, key)
-    machine.run(f"{call} members --socket /run/gossipd/control.sock")  # scripts keep working
-    machine.run(f"{start} systemctl restart gossipd")
-    assert_kept(machine, key)
-    machine.run(f"{INSTALL} {machine.upload(package)}")
-    assert_kept(machine, key)
-    machine.run("apt-get purge --yes gossipd")
-    assert machine.run(FIND) == "" and is_fully_purged(machine)
 
 
 @pytest.mark.long

@@ -65,6 +65,9 @@ class _Challenge(NamedTuple):
     at: float
     waited_s: float = 0.0  # between the first and the last time that a peer sent it
 
+    def is_met_by(self, ack: Ack) -> bool:
+        return not self.nonce or self.nonce in ack.nonces
+
 
 class LocalIdentity(Protocol):
     """This node's current record and secret key. `LocalNode` implements this."""
@@ -300,8 +303,8 @@ class IndirectProbes:
         challenge = self._challenges.get(ack.address)
         # Only first-hand acks are relayed, so an ack cannot circulate.
         relays = self._relays.get(ack.address, {}) if source == ack.address else {}
-        waiting = [stream_id for stream_id, relayed in relays.items() if self._matches(ack, relayed, now)]
-        matches_own = challenge is not None and self._matches(ack, challenge, now)
+        waiting = [stream_id for stream_id, relayed in relays.items() if relayed.is_met_by(ack)]
+        matches_own = challenge is not None and challenge.is_met_by(ack)
         if not (matches_own or waiting) or not self._verify(ack):
             return
         # The prober may have missed a restart, and would take the ack as proof for the former process.
@@ -368,15 +371,6 @@ class IndirectProbes:
             challenge = _Challenge(b"%d" % int.from_bytes(drawn, "big"), now.mono)
             self._challenges[member] = challenge
         return challenge.nonce
-
-    def _matches(self, ack: Ack, challenge: _Challenge, now: Instant) -> bool:
-        """Return whether an ack repeats the challenge's nonce. The signature is not verified here.
-
-        An ack from a release without nonces matches if its time is within `gossip.max_clock_skew_s`.
-        """
-        if ack.nonces is None:
-            return abs(now.wall - ack.time_ms / 1000) <= self._settings.current.gossip.max_clock_skew_s
-        return not challenge.nonce or challenge.nonce in ack.nonces
 
     def _verify(self, ack: Ack) -> bool:
         """Return whether the ack is signed with the trusted key of a current or lost member."""

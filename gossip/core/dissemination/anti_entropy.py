@@ -11,7 +11,7 @@ With TLS each request costs a handshake, so the node first compares digests on a
 Only outbound streams are used, because an attacker chooses whom it dials. A round still uses a request:
 
 - every fourth round, so that every member gets its turn;
-- after an unanswered comparison, because older versions do not reply;
+- after an unanswered comparison, because a peer may ignore it on an unauthenticated stream;
 - while any member is not known to be native, because its updates arrive only by request.
 
 A member that may be lying gets further pulls (`membership/audits.py`).

@@ -70,7 +70,7 @@ class InitialSync:
         if uptime is not None:
             if peer in self._membership.tombstones.seeds and not self._has_saved_members:
                 self._found_by = now - uptime.ms / 1000 + _FOUND_WITHIN_S
-            # Releases up to 0.10.0 report no stage, so only their uptime shows that they may be waiting.
+            # A peer whose own list is complete reports no stage. Its uptime shows that others could find it.
             self._has_voucher |= stage is None and uptime.ms >= 1000 * _FOUND_WITHIN_S
             self.join.observe_table(peer, parse_join_stage(last_line))
         else:  # a native peer serves the legacy table if the request came late, and must be asked again

@@ -92,7 +92,7 @@ _HELLO = re.compile(
 _BINDING = re.compile(rb"#binding (\S+) (-|[0-9a-f]{16})" + EXTRA_FIELDS_PATTERN)
 MAX_NONCES: Final = 32  # per ack
 _ALIVE = re.compile(
-    rb"#alive (\S+) ([1-9][0-9]{0,14})(?: (\S+))?" + EXTRA_FIELDS_PATTERN + b" " + SIGNATURE_PATTERN
+    rb"#alive (\S+) ([1-9][0-9]{0,14}) (\S+)" + EXTRA_FIELDS_PATTERN + b" " + SIGNATURE_PATTERN
 )
 _NONCES = re.compile(rb"[0-9]{1,20}(?:,[0-9]{1,20}){0,%d}" % (MAX_NONCES - 1))
 _NO_NONCES = b"-"
@@ -239,11 +239,11 @@ def parse_nonces(line: bytes) -> tuple[bytes, ...]:
 
 
 class Ack(NamedTuple):
-    """A node's signed proof of liveness. `nonces` is None if the sender's release predates nonces."""
+    """A node's signed proof of liveness."""
 
     address: Address
     time_ms: int
-    nonces: tuple[bytes, ...] | None
+    nonces: tuple[bytes, ...]
     line: bytes
 
 
@@ -266,7 +266,7 @@ def parse_ack(line: bytes) -> Ack | None:
     address = try_parse_address(fields[1].decode("ascii", "replace")) if fields is not None else None
     if fields is None or address is None:
         return None
-    return Ack(address, int(fields[2]), tuple(fields[3].split(b",")) if fields[3] else None, line)
+    return Ack(address, int(fields[2]), tuple(fields[3].split(b",")), line)
 
 
 class Uptime(NamedTuple):

@@ -1,7 +1,7 @@
 """The names under which a node announces its problems: `gossipd:KIND`, or `gossipd:KIND:SUBJECT`.
 
 A name takes the place of a health check's name, in the record and in alerts. The kinds are those of `status`.
-A kind that only a later version knows counts as an advisory check, as all of them do for older versions.
+A kind that only a later version knows counts as an advisory check.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """A node's announced problems, as rows in the tag `gossipd.failing` of its record (PROTOCOL.md, section 2).
 
-The rows are those of advisory checks, so older versions alert about them and keep the host in service. But
-they are no part of the host's `HealthFailure`, which decides discovery, hooks and rolling deploys. They are
-added last, in whatever room the rest of the record has left.
+The rows have the form of advisory checks. But they are no part of the host's `HealthFailure`, which decides
+discovery, hooks and rolling deploys. They are added last, in whatever room the rest of the record has left.
 """
 
 from __future__ import annotations
@@ -38,7 +37,7 @@ def add_problem_rows(
     The older problems have had their alerts, so a record that is full of them must not hide a new one.
     """
     if UNHEALTHY_TAG in tags and FAILING_TAG not in tags:
-        return tags  # older versions would take these rows for the host's only failures
+        return tags  # a reader would take these rows for the host's only failures
     chosen: list[FailingCheck] = []
     for problem in sorted(problems, key=lambda each: -each.since):
         if _has_room(tags, [*chosen, problem], fits):

@@ -5,8 +5,8 @@
 The fields are the address, incarnation, state, `here` or `leaving`, name and tags. The incarnation is the
 node's clock in milliseconds, and orders the records of one key as SWIM's incarnation number does.
 
-Later versions may add fields before KEY. This version skips them and forwards the line unchanged. The oldest
-release rejects extra fields, so gossipd's own metadata travels in tags that begin with `gossipd.`.
+Later versions may add fields before KEY. This version skips them and forwards the line unchanged.
+gossipd's own metadata travels in tags that begin with `gossipd.`.
 """
 
 from __future__ import annotations
@@ -74,7 +74,6 @@ RECEIVERS_TAG: Final = "gossipd.notify"  # fingerprints of the node's alert rece
 FINGERPRINT_SEPARATOR: Final = ","
 _FINGERPRINT_BYTES = 3
 _FINGERPRINT_ITERATIONS = 20_000  # about 10 ms
-_TRANSPORTS_TAG: Final = "gossipd.calls"  # sent by 0.5.1 and 0.6.0; ignored, and hidden from the user
 _NAME_OVERFLOW_TAG = "gossipd.name"  # the remainder of a long name, in base64 to save space
 _BASE64 = re.compile(r"(?:[\w-]{4})*(?:[\w-]{2,3})?", re.ASCII)
 _SECONDS = re.compile(r"[0-9]{1,12}", re.ASCII)
@@ -96,7 +95,7 @@ class Record(NamedTuple):
     started_at: int | None = None  # when the node's process started, in Unix seconds, if advertised
     health_failure: HealthFailure | None = None  # None while the host is healthy
     receivers: str = ""  # fingerprints of its alert receivers; see `fingerprint_receivers`
-    # Snapshots store these fields by position, and released versions reject a record that has more.
+    # Snapshots store these fields by position, and a node rejects a snapshot whose records have more.
 
     def supersedes(self, other: Record) -> bool:
         """Return whether this record replaces `other`: the higher incarnation wins, then the greater line.
@@ -254,7 +253,6 @@ def _parse_record_cached(line: bytes) -> Record | None:
         if name == _EMPTY_FIELD
         else unquote(name) + _decode_name_overflow(tags.pop(_NAME_OVERFLOW_TAG, ""))
     )
-    tags.pop(_TRANSPORTS_TAG, None)
     health_tags: dict[str, str] = {tag: tags.pop(tag) for tag in (UNHEALTHY_TAG, FAILING_TAG) if tag in tags}
     receivers = tags.pop(RECEIVERS_TAG, "")
     return Record(

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.compat.released_version import PREVIOUS, Version0110
+from tests.compat.released_version import PREVIOUS
 from tests.support.polling import wait_until
 from tests.support.processes import HeadlessNode, Node, free_ports, settings
 
@@ -63,11 +63,10 @@ def test_a_hook_that_ends_its_own_node_is_not_repeated_for_ever(start, spawn, si
     assert list_runs(observer) == []
 
 
-@pytest.mark.parametrize("released", [Version0110, PREVIOUS], ids=["drops the saved state", "previous"])
-def test_a_return_to_a_release_and_another_upgrade_repeat_no_hook(start, released):
+def test_a_return_to_a_release_and_another_upgrade_repeat_no_hook(start):
     for kind, command, expected in [
         (Node, "drain", ["member-drained"]),
-        (released, "undrain", ["member-healthy"]),
+        (PREVIOUS, "undrain", ["member-healthy"]),
         (Node, "state", []),
     ]:
         observer = start("member-drained,member-healthy", kind=kind)

@@ -158,15 +158,12 @@ def test_a_nonce_outlasts_a_round_while_its_member_is_suspect():
     assert status_of_a(world) == "ok"
 
 
-@pytest.mark.parametrize(
-    ("age_ms", "status"), [(60_000, "ok"), (-60_000, "ok"), (60_001, "suspect"), (-60_001, "suspect")]
-)
-def test_an_ack_from_a_release_without_nonces_counts_up_to_the_clock_skew(age_ms, status):
+def test_an_ack_without_nonces_proves_nothing_however_recent():
     world, relay = with_relay()
     fail_a_probe(world, relay)
-    unsigned = f"#alive {A} {int(1000 * world.now.wall) - age_ms}".encode()
+    unsigned = f"#alive {A} {int(1000 * world.now.wall)}".encode()
     world.receive(relay, sign_line(unsigned, "", secret_of(A), ED))
-    assert status_of_a(world) == status
+    assert status_of_a(world) == "suspect"
 
 
 # Lost members.

@@ -11,7 +11,7 @@ TLS_REQUIRED_LINE = b"#tls required\n"
 # Sent to a client whose pass does not cover its IP, followed by that IP, which NAT may hide from the client.
 WRONG_SOURCE_PREFIX = b"#tls not from "
 # Sent to a client whose certificate is refused after the handshake, because `ssl` cannot send an alert then.
-# A reason follows, but neither a newline nor close_notify: up to 0.10.0, a client takes either for a reply.
+# A reason follows, but neither a newline nor close_notify, so that the text cannot pass for a whole reply.
 REFUSED_PREFIX = b"#tls refused "
 _ARGUMENT_MAX = 45  # the longest IP
 

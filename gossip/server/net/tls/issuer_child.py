@@ -22,6 +22,6 @@ def main(host: str) -> int:
         reply = split_pass(pem)
     except ValueError as error:
         reply = str(error)
-    delimiter = os.environ.get(DELIMITER_VARIABLE, "").encode()  # a node of 0.9.0 sets none
+    delimiter = os.environ[DELIMITER_VARIABLE].encode()
     sys.stdout.buffer.write(delimiter + msgpack.encode(reply) + delimiter)
     return 0

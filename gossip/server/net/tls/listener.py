@@ -29,8 +29,6 @@ from gossip.server.net.tls.errors import TLS_REQUIRED_LINE, TlsError, TlsReason
 from gossip.server.net.tls.policy import TlsPolicy
 
 _HANDSHAKE = b"\x16"
-# 0.5.1 and 0.6.0 may try a request of this kind first. They reconnect with TLS if it gets no reply.
-_OBSOLETE_REQUEST = b"#sealed "
 
 
 class TlsListener(Listener):
@@ -72,8 +70,6 @@ class TlsListener(Listener):
                     must_linger = connection is not None and self._answer_over_tls(connection, host)
                 if must_linger:
                     self.linger(take_over(sock))
-            elif received.startswith(_OBSOLETE_REQUEST):
-                _send_and_shut_down(sock, b"")
             elif may_be_plain:
                 self._answer(sock, host, received)
             elif first != b"":  # a port check connects and closes

@@ -27,7 +27,7 @@ from gossip.features.alerts.delivery import NotDelivered
 from gossip.features.alerts.incidents import Incident
 from gossip.features.alerts.notifier import Notifier, _Outbox
 from gossip.features.alerts.scheduler import PendingAlert, SenderView
-from tests.compat.released_version import PREVIOUS, Released
+from tests.compat.released_version import PREVIOUS
 from tests.support import launch
 from tests.support.alerts import webhook_receiver
 from tests.support.alerts.scripted_http import OK, REQUESTS, scripted_servers
@@ -141,7 +141,7 @@ def test_each_version_of_a_mixed_cluster_sends_its_alerts_once(spawn: Spawn, tmp
 
 
 def alerts_of_an_outage(
-    spawn: Spawn, home: Path, released: type[Released], chat_port: int, *ports: int
+    spawn: Spawn, home: Path, released: type[Node], chat_port: int, *ports: int
 ) -> list[object]:
     """Kill and restart a node in a cluster of two versions, and return the kinds of the alerts."""
     chat = start_chat(home, chat_port)

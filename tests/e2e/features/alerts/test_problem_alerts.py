@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tests.compat.released_version import Version0140
+from tests.compat.released_version import PREVIOUS
 from tests.support.application import Application
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, LONG_TIMEOUTS, ROOT, Node, Process, free_ports, settings
@@ -22,14 +22,8 @@ def list_options(files):
     return settings(**{f"tls__{key}": getattr(files, key) for key in ("mode", "cert", "key", "ca")})
 
 
-@pytest.mark.parametrize(
-    ("version", "text"),
-    [
-        (Node, "web: the node's certificate is about to expire (valid until"),
-        (Version0140, "Health check gossipd:certificate_expiring has been failing on web"),
-    ],
-)
-def test_an_expiring_certificate_causes_an_alert_and_nothing_else(spawn, tmp_path, version, text):
+@pytest.mark.parametrize("version", [Node, PREVIOUS])
+def test_an_expiring_certificate_causes_an_alert_and_nothing_else(spawn, tmp_path, version):
     first, second = free_ports(2)
     hook = json.dumps(["member-update,member-unhealthy,member-healthy=true"])
     own = settings(notify__urls="exec:true", hooks__run=hook)
@@ -39,7 +33,7 @@ def test_an_expiring_certificate_causes_an_alert_and_nothing_else(spawn, tmp_pat
     web = spawn(Node, second, "--name", "web", "--join", sender.address, *tls, *LONG_TIMEOUTS)
     sender.wait_event("member_added")
     (alert,) = sender.wait_event("people_told")
-    assert text in alert["text"]
+    assert "web: the node's certificate is about to expire (valid until" in alert["text"]
     assert all(row["usable"] for row in json.loads(sender.ask("members --json")[0]))
     assert sum("expire" in line for line in web.ask("status")) == 1
 
@@ -84,14 +78,8 @@ def test_a_reload_that_replaces_a_failing_sink_is_no_recovery(spawn, tmp_path):
         assert not node.events("problem_withdrawn")
 
 
-@pytest.mark.parametrize(
-    ("version", "text"),
-    [
-        (Node, "the certificate of the CA Root is about to expire (the CA is valid until"),
-        (Version0140, "gossipd:certificate_expiring:Root has been failing"),
-    ],
-)
-def test_a_root_that_is_only_in_the_ca_file_causes_an_alert(spawn, tmp_path, version, text):
+@pytest.mark.parametrize("version", [Node, PREVIOUS])
+def test_a_root_that_is_only_in_the_ca_file_causes_an_alert(spawn, tmp_path, version):
     root = issue("CN=Root", days=(-3000, 5))
     issuer = issue("CN=Issuer", root)
     chain = [issue("CN=node", issuer, is_ca=False), issuer]
@@ -101,7 +89,7 @@ def test_a_root_that_is_only_in_the_ca_file_causes_an_alert(spawn, tmp_path, ver
     web = spawn(Node, second, "--name", "web", "--join", sender.address, *tls, *LONG_TIMEOUTS)
     sender.wait_event("member_added")
     (alert,) = sender.wait_event("people_told")
-    assert text in alert["text"]
+    assert "the certificate of the CA Root is about to expire (the CA is valid until" in alert["text"]
     (warning,) = (line for line in web.ask("status") if "expire" in line)
     assert "CN=Root" in warning and "tls.ca" in warning
 

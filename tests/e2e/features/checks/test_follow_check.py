@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from tests.compat.released_version import Version0140
+from tests.compat.released_version import PREVIOUS
 from tests.support.polling import wait_until
 from tests.support.processes import Node, Process, free_ports, settings
 
@@ -43,7 +43,7 @@ def test_follow_reports_during_a_long_debounce(spawn, tmp_path):
     wait_for_result(node, "upstream  ok")
 
 
-@pytest.mark.parametrize("version", [Version0140, Node])
+@pytest.mark.parametrize("version", [PREVIOUS, Node])
 def test_follow_works_with_a_node_that_has_no_use_for_reports(spawn, tmp_path, version):
     node = spawn(version, *free_ports(1))
     output = tmp_path / "out"

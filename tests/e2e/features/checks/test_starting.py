@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from gossip import Cluster
-from tests.compat.released_version import Version0140, Version051
+from tests.compat.released_version import PREVIOUS
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, LONG_TIMEOUTS, HeadlessNode, Node, Spawn, free_ports, settings
 
@@ -35,7 +35,7 @@ def test_a_starting_host_is_withheld_and_causes_an_alert_only_if_that_lasts(
     first, slow_port, broken_port, old_port = free_ports(4)
     own = [*serving("web"), *settings(notify__urls="exec:true", notify__problems="false")]
     watcher: Node = spawn(Node, first, *own, *LONG_TIMEOUTS)
-    old: Node = spawn(Version051, old_port, "--join", watcher.address, *LONG_TIMEOUTS)
+    old: Node = spawn(PREVIOUS, old_port, "--join", watcher.address, *LONG_TIMEOUTS)
 
     def start_web(port: int, name: str, startup_s: float) -> None:
         own = settings(checks__web=f"exec:test -e {tmp_path}/{name}", health__startup_s=startup_s)
@@ -44,8 +44,8 @@ def test_a_starting_host_is_withheld_and_causes_an_alert_only_if_that_lasts(
 
     start_web(slow_port, "slow", 3600)
     wait_until(lambda: row_of(watcher, "slow").get("excused") == ["web"], "the first failure")
-    wait_until(lambda: bool(row_of(old, "slow")), "the old node to know it")
-    assert row_of(old, "slow")["drained"].startswith("starting") and not row_of(old, "slow")["usable"]
+    wait_until(lambda: row_of(old, "slow").get("excused") == ["web"], "the old node to know it")
+    assert not row_of(old, "slow")["usable"]
 
     start_web(broken_port, "broken", 1)
     (alert,) = watcher.wait_event("people_told")
@@ -82,7 +82,7 @@ def test_a_restart_does_not_wait_for_a_slow_check(spawn: Spawn, tmp_path: Path) 
     ("version", "check", "startup_s", "is_listed"),
     [
         pytest.param(Node, "exec:true", 3600, True, id="passing"),
-        pytest.param(Version0140, "exec:true", 3600, True, id="upgrade"),
+        pytest.param(PREVIOUS, "exec:true", 3600, True, id="upgrade"),
         pytest.param(Node, "", 3600, True, id="first check"),
         pytest.param(Node, "exec:false", 1, True, id="unhealthy since the boot"),
         pytest.param(Node, "exec:false", 3600, False, id="still booting"),
@@ -106,7 +106,7 @@ def test_discovery_fails_open_after_a_restart_but_not_after_a_reboot(
 
     first, port, old_port = free_ports(3)
     watcher = spawn(Node, first, *serving("web"), *LONG_TIMEOUTS)
-    old = spawn(Version0140, old_port, "--join", watcher.address, *LONG_TIMEOUTS)
+    old = spawn(PREVIOUS, old_port, "--join", watcher.address, *LONG_TIMEOUTS)
     web = start_web(version, startup_s, checks__first=check)
     wait_until(lambda: row_of(watcher, "web"))
     wait_until(lambda: len(listed(watcher)) == is_listed)

@@ -7,7 +7,7 @@ import pytest
 from gossip.common.config.loader import load_settings
 from gossip.ops.deploy import DeployError, layout, local_install, restart_checks
 from gossip.ops.deploy.target import InstallTarget
-from tests.compat.released_version import Version0140
+from tests.compat.released_version import PREVIOUS
 from tests.support.polling import wait_until
 from tests.support.processes import Node, free_ports
 
@@ -33,7 +33,7 @@ def list_watched(*sets):
     return restart_checks.list_checks_to_watch(load_settings(None, [*sets, "health.timeout_s=600"]))
 
 
-@pytest.mark.parametrize("version", [Node, Version0140])
+@pytest.mark.parametrize("version", [Node, PREVIOUS])
 def test_only_checks_whose_failure_would_be_new_are_watched(start, version):
     tags = ["tags.role=web", "tags.http=80"]
     same = ["checks.replica=exec:false", "checks.good=exec:true"]

@@ -5,7 +5,6 @@ import signal
 import pytest
 
 from gossip.cli.main import main
-from tests.compat.released_version import Version090
 from tests.support import launch
 from tests.support.polling import wait_until
 from tests.support.processes import GOSSIPD, LONG_TIMEOUTS, HeadlessNode, free_ports, settings
@@ -45,13 +44,6 @@ def test_doctor_names_the_peer_although_the_seed_lacks_the_crl(spawn, tmp_path, 
     wait_until(lambda: len(node.events("member_added")) == 2, node.log)
     report = launch.run(doctor).stdout
     assert "is running" in report and "refuses this node's credential" not in report
-
-
-def test_an_earlier_release_does_not_take_the_refusal_for_a_reply(spawn, revoked, peer):
-    node = start_node(spawn, revoked, "--join", peer.address, kind=Version090)
-    peer.wait_event("tls_refused", reason="tls_revoked")
-    node.wait_event("join_failed", reason="reset")
-    assert not node.events("pull_finished")
 
 
 def test_a_seed_that_does_not_allow_this_host_is_not_said_to_answer(spawn, capsys) -> None:

@@ -12,7 +12,7 @@ import dns.query
 import pytest
 
 from gossip import Cluster, Refused
-from tests.compat.released_version import Version080
+from tests.compat.released_version import PREVIOUS
 from tests.support import launch
 from tests.support.polling import wait_until
 from tests.support.processes import GOSSIPD, HOST, LONG_TIMEOUTS, ROOT, Node, free_ports, settings, starting
@@ -148,7 +148,7 @@ def test_an_honest_node_follows_its_pass_and_changes_role_without_an_alarm(tmp_p
         assert "the tag role=db contradicts this node's certificate, which binds role=web" in refused.stderr
 
         node = start(Node, ports[2], *options, "--tag", "version=1")
-        old = start(Version080, ports[3], *issue("old.pass", "--tag", "role=old"), *join, "--tag", "role=old")
+        old = start(PREVIOUS, ports[3], *issue("old.pass", "--tag", "role=old"), *join, "--tag", "role=old")
         for member in (node, old):
             observer.wait_event("member_certified", member=member.address)
         row = list_members(observer)[node.address]
@@ -175,12 +175,13 @@ def test_an_honest_node_follows_its_pass_and_changes_role_without_an_alarm(tmp_p
                 wait_until(lambda: [each.member.name for each in cluster.instances("db")] == ["host-7"], "db")
             wait_until(lambda: own.me.tags["role"] == "db", "the library's own row")
         wait_until(
-            lambda: list_members(old).get(node.address, {}).get("tags", {}).get("role") == "db", "0.8.0"
+            lambda: list_members(old).get(node.address, {}).get("tags", {}).get("role") == "db",
+            "the previous release",
         )
         assert not observer.events("member_blacklisted") and not observer.events("record_rejected")
 
 
-def test_release_0_8_0_and_this_version_start_from_each_others_snapshot(tmp_path: Path, issue) -> None:
+def test_the_previous_release_and_this_version_start_from_each_others_snapshot(tmp_path: Path, issue) -> None:
     ports = free_ports(2)
     options = [*issue("own.pass"), *settings(node__data_dir="data")]
     with starting(tmp_path) as start:
@@ -188,7 +189,7 @@ def test_release_0_8_0_and_this_version_start_from_each_others_snapshot(tmp_path
         peer = start(Node, ports[1], *issue("peer.pass", "--tag", "role=web"), "--join", first.address)
         first.wait_event("member_certified", member=peer.address)
         assert first.stop() == 0
-        old = start(Version080, ports[0], *options)
+        old = start(PREVIOUS, ports[0], *options)
         assert list_members(old)[peer.address]["tags"] == {"role": "web"}
         assert old.stop() == 0 and "snapshot_damaged" not in old.log()
         start(Node, ports[0], *options).wait_event("member_certified", member=peer.address)

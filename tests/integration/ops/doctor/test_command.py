@@ -119,7 +119,7 @@ def test_clocks_and_clusters_are_compared_with_the_seeds() -> None:
 @pytest.mark.parametrize(("ahead_s", "how"), [(-400 * 86_400, "behind"), (400 * 86_400 + 9, "ahead of")])
 def test_native_peers_report_their_time(ahead_s: int, how: str) -> None:
     def behave(conn: socket.socket, peer: FakePeer) -> None:
-        sign = f"#alive {peer.address} {int(1000 * (time.time() + ahead_s))} {'A' * 86}"
+        sign = f"#alive {peer.address} {int(1000 * (time.time() + ahead_s))} - {'A' * 86}"
         conn.sendall(f"#word {peer.address} \n{sign}\n{peer.address},1630281124,3\n".encode())
 
     with FakePeer(behave) as peer:

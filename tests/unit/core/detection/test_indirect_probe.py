@@ -18,7 +18,7 @@ from gossip.core.wire.messages import (
     parse_ack,
     parse_nonces,
 )
-from gossip.core.wire.signing import sign_line, verify_line
+from gossip.core.wire.signing import verify_line
 from tests.support.core.harness import (
     ED,
     OWN,
@@ -69,7 +69,7 @@ def test_a_relay_probes_once_for_all_and_returns_each_ack_to_its_prober() -> Non
     to_a, to_b, to_c, to_d = map(world.open_outbound, (A, B, C, D))
     ((first, own),) = relayed_nonces(world, to_b, encode_suspect(A, [b"1"]))[to_a]
     assert (first, A in world.node.membership.detector) == (b"1", True)
-    for stream, nonce in ((to_c, [b"2"]), (to_d, [])):  # an older release sends no nonce
+    for stream, nonce in ((to_c, [b"2"]), (to_d, [])):  # the nonce is optional
         assert relayed_nonces(world, stream, encode_suspect(A, nonce)) == {}
     world.mono += 0.2
     ((*nonces,),) = relayed_nonces(world, to_c, encode_suspect(A, [b"2"]))[to_a]
@@ -141,18 +141,6 @@ def test_no_other_line_keeps_a_dead_member_alive(kind: str) -> None:
         }[kind]()
         world.apply_output(world.receive(friend, made))
         assert world.mono < 115.0
-
-
-@pytest.mark.parametrize(("age_s", "counts"), [(0, True), (55, True), (-55, True), (70, False), (-70, False)])
-def test_acks_without_nonces_count_within_the_allowed_clock_skew(age_s: int, counts: bool) -> None:
-    world = NodeHarness()
-    world.admit(A, B)
-    to_b = world.open_outbound(B)
-    world.node.handle_stream_end(world.open_outbound(A), world.now)
-    world.fail(A, TIMED_OUT)
-    said = f"#alive {A} {round(1000 * (world.now.wall - age_s))}".encode()
-    out = world.receive(to_b, sign_line(said, "", secret_of(A), ED))
-    assert bool(events_of_type(out, ev.SuspicionCleared)) is counts
 
 
 def test_the_longest_lines_are_read_whole() -> None:
