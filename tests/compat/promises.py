@@ -340,7 +340,6 @@ def running() -> Offer:
         node.wait_event("hook_finished", on="member-leave")
         offer["control socket"] = client.heard
         # The answers above were given while the check was starting, which would delay the alert by a minute.
-        # Releases without that state refuse the command.
         with closing(Client(node.address)) as operator:
             operator.ask(do="run", line="set health.startup_s 0")
         offer["reports with --json"] = {line: _report(line.format(node=node.address)) for line in REPORTS}

@@ -267,8 +267,8 @@ def _uptime_replies() -> Case:
         ("a probe without a nonce", "#ask - uptime", True),
         ("after a field of a later version", "#ask - later uptime", True),
         ("a pull", f"#pull {empty}", True),
-        ("a pull of 0.8.0", f"#pull {empty} {empty} uptime", True),
-        ("a probe of 0.7.0", "#ask 8124309511", False),
+        ("a pull with a further field", f"#pull {empty} {empty} uptime", True),
+        ("a probe that does not ask for it", "#ask 8124309511", False),
         ("in place of the nonces", "#ask uptime", False),
         ("another word", "#ask - uptimes", False),
     ]

@@ -120,9 +120,7 @@ def _read_response(connection: Connection, deadline: float) -> bytes | None:
         if header is not None and len(data) - header.end() >= int(header[1]):
             return data[header.end() :][: int(header[1])]
         if not chunk:
-            # Up to 0.8.0, a node refuses a query by closing the connection.
-            why = "its answer was truncated" if data else "it refused the query; see its log for the reason"
-            raise QueryError(why)
+            raise QueryError("its answer was truncated" if data else "it closed the connection; see its log")
         if header is None and (b"\n" in data or len(data) > MAX_ANSWER_BYTES):
             drain_legacy_table(connection, data, PullSettings(), deadline)
             return None

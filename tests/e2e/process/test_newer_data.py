@@ -39,7 +39,7 @@ def test_a_start_and_check_config_refuse_a_newer_format(
 ):
     port, collector = free_ports(2)
     options = settings(
-        node__data_dir="data", log__spool_dir=spool_dir, log__sinks=f"udp://{HOST}:{collector}"
+        node__data_dir="data", log__spool_dir=spool_dir, log__sinks=f"syslog+udp://{HOST}:{collector}"
     )
     node = spawn(Node, port, *options)
     node.ask("drain")

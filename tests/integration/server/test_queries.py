@@ -34,7 +34,7 @@ pytestmark = ON_LOOPBACK
         (b"#answer 4\n\xff\x00\n\n", "\ufffd\x00\n\n"),
         (b"#answer 5\nup", QueryError("its answer was truncated")),
         (b"#none no \x1b[31mhook\n", QueryError("no \\x1b[31mhook")),
-        (b"", QueryError("it refused the query; see its log for the reason")),
+        (b"", QueryError("it closed the connection; see its log")),
         (b"#cluster red\n10.0.0.1:5001,1,1\n", QueryError("it did not receive the query in time")),
         (b"10.0.0.1:5001,1,1\n", QueryError("it did not receive the query in time")),
         (b"#answer 99999\n", QueryError("it did not receive the query in time")),

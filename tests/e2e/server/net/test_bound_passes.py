@@ -192,7 +192,8 @@ def test_the_previous_release_and_this_version_start_from_each_others_snapshot(t
         old = start(PREVIOUS, ports[0], *options)
         assert list_members(old)[peer.address]["tags"] == {"role": "web"}
         assert old.stop() == 0 and "snapshot_damaged" not in old.log()
-        start(Node, ports[0], *options).wait_event("member_certified", member=peer.address)
+        row = list_members(start(Node, ports[0], *options))[peer.address]
+        assert row["certified"]["tags"] == {"role": "web"}
 
 
 def test_a_rotation_ends_the_certified_role_only_of_a_host_without_a_new_pass(tmp_path: Path, issue) -> None:
