@@ -108,12 +108,13 @@ def check_state_of_checks(cluster: UpgradedCluster, node: Node) -> None:
 
 
 def check_spool(cluster: UpgradedCluster) -> None:
-    """The collector gets exactly the events of the last recorded run, which it has missed."""
-    version = cluster.scenario.version
-    segments = sorted((RECORDINGS / version).glob("web-1/*.spool/events-*"))
+    """The collector gets exactly the events that it has missed, which include all of the last recorded run."""
+    (spool,) = (RECORDINGS / cluster.scenario.version).glob("web-1/*.spool")
+    segments = sorted(spool.glob("events-*"))
     recorded = [json.loads(line) for path in segments for line in path.read_bytes().splitlines()]
-    first_stop = [event["event"] for event in recorded].index("node_stopped")
-    missed = recorded[first_stop + 1 :]
+    # 0.7.0 stopped before it counted any event as delivered, and so saved no offset.
+    delivered = sum(json.loads(path.read_bytes())["line"] for path in spool.glob("*.offset"))
+    missed = recorded[delivered:]
     assert {"own_state_set", "member_blocked"} <= {event["event"] for event in missed}
     with socket.create_server((cluster.scenario.ip, PORTS["collector"])) as server:
         server.settimeout(DEADLINE_S)

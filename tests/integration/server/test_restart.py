@@ -276,7 +276,7 @@ def test_restarts_in_quick_succession_do_not_drive_the_own_timestamp_ahead(
 
 
 @pytest.mark.parametrize(
-    "damage", [b"", b"\0" * 99, b'{"format":"gossipd snapshot","version":9,"sha256":""}\n']
+    "damage", [b"", b"\0" * 99, b'{"format":"gossipd snapshot","version":2,"sha256":""}\n']
 )
 def test_damaged_snapshot_is_logged_and_set_aside_and_the_node_starts(
     start: StartDaemon, directory: str, damage: bytes

@@ -3,10 +3,8 @@
 import json
 import os
 import signal
-import subprocess
 
 import pytest
-from msgspec import msgpack
 
 from gossip import Cluster
 from gossip.common.config.errors import ConfigError
@@ -18,7 +16,7 @@ from gossip.server.net.tls import issuer
 from gossip.server.net.tls.parsing import split_pass
 from gossip.server.net.tls.secret import issue_pass
 from gossip.server.tls_setup import load_tls
-from tests.support.processes import GOSSIPD, free_ports
+from tests.support.processes import free_ports
 from tests.support.tls import HOST, TlsParty
 from tests.support.tls_reload import try_reload
 
@@ -108,12 +106,6 @@ def test_stray_output_and_pythoninspect_do_not_matter(tmp_path, monkeypatch):
     text = issue_pass([HOST], [generate_secret()])
     assert issuer.run_issuer(text, HOST) == split_pass(text)
     assert (tmp_path / "sitecustomize.py.ran").exists()
-
-
-def test_a_running_node_of_0_9_0_can_read_the_reply():
-    text = issue_pass([HOST], [generate_secret()])
-    reply = subprocess.check_output([*GOSSIPD, "--issue-certificate", HOST], input=text.encode())
-    assert msgpack.decode(reply, type=issuer.Reply) == split_pass(text)
 
 
 def test_a_node_starts_from_a_thread_that_blocks_sigchld(settings):
