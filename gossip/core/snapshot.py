@@ -55,6 +55,7 @@ class PersistedTombstone(Struct):
 
     @property
     def state(self) -> MemberState:
+        """The state that the fields imply. The format has no field for it."""
         if self.retry_at is None:
             return MemberState.BLOCKED
         for state in (MemberState.BANNED, MemberState.LEFT):

@@ -113,7 +113,7 @@ def test_a_node_of_the_released_version_serves_todays_programs(spawn: Spawn) -> 
 
 def test_a_released_version_opens_todays_data_folder(spawn: Spawn, tmp_path: Path) -> None:
     """So one can go back after an upgrade."""
-    peer: Node = spawn(Node, free_ports(1)[0], "--name", "peer")
+    peer: Node = spawn(Node, free_ports(1)[0], "--name", "peer", *settings(checks__web="exec:false"))
     peer.ask("drain new disk")
     port, own = free_ports(1)[0], settings(node__data_dir=tmp_path, hooks__run=json.dumps(["true"]))
     new: Node = spawn(Node, port, "--name", "web-1", *own, "--join", peer.address)
@@ -127,3 +127,4 @@ def test_a_released_version_opens_todays_data_folder(spawn: Spawn, tmp_path: Pat
     assert seen_by(old)["web-1"] == (0, {"rack": "r7"}, "ok")
     rows = json.loads(old.ask("members --json")[0])
     assert {row["name"]: row["drained"] for row in rows} == {"web-1": None, "peer": "new disk"}
+    assert [check["name"] for row in rows for check in row["starting"]] == ["web"]

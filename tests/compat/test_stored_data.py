@@ -108,7 +108,7 @@ def check_state_of_checks(cluster: UpgradedCluster, node: Node) -> None:
 
 
 def check_spool(cluster: UpgradedCluster) -> None:
-    """The collector gets exactly the events that it has missed, which include all of the last recorded run."""
+    """The collector gets exactly the events that it has missed, and none that it has received."""
     (spool,) = (RECORDINGS / cluster.scenario.version).glob("web-1/*.spool")
     segments = sorted(spool.glob("events-*"))
     recorded = [json.loads(line) for path in segments for line in path.read_bytes().splitlines()]
