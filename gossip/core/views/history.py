@@ -304,21 +304,26 @@ class History:
         went first, a large cluster would forget each loss at once. So the latest ones are spared, and more of
         them while they are recent. The death itself is kept for longer than the entries before it.
         """
-        oldest = None
-        total = deaths = 0
-        for rank, entries in enumerate(sorted(map(self._log.entries_for, self._departed), key=max)[::-1]):
-            last = entries[_find_departure(entries)]
-            total += len(entries)
-            deaths += last.kind == "dead"
-            is_recent = last.at > now - _RECENT_S and total <= _RECENT_ENTRIES_MAX
-            if rank >= _LATEST_DEPARTURES and not is_recent:
-                keeps_death = last.kind == "dead" and (deaths <= _LATEST_DEATHS or last.at > now - _OUTAGE_S)
-                if len(entries) > 1 or not keeps_death:
-                    oldest = entries
-        if oldest is not None and len(oldest) > 1:
-            departure = _find_departure(oldest)
-            return {entry_id: entry for entry_id, entry in oldest.items() if entry_id != departure}
-        return oldest
+        departed = sorted(map(self._log.entries_for, self._departed), key=max)
+        remaining = sum(map(len, departed))  # the entries of this host, and of those that departed later
+        has_too_many_deaths = True  # until they are counted, which is rarely necessary
+        for rank, entries in enumerate(departed[:-_LATEST_DEPARTURES]):
+            departure = _find_departure(entries)
+            last = entries[departure]
+            is_recent = last.at > now - _RECENT_S and remaining <= _RECENT_ENTRIES_MAX
+            remaining -= len(entries)
+            if is_recent:
+                continue
+            if len(entries) > 1:
+                return {entry_id: entry for entry_id, entry in entries.items() if entry_id != departure}
+            if last.kind != "dead":
+                return entries
+            if has_too_many_deaths and last.at <= now - _OUTAGE_S:
+                deaths = sum(each[_find_departure(each)].kind == "dead" for each in departed[rank:])
+                has_too_many_deaths = deaths > _LATEST_DEATHS
+                if has_too_many_deaths:
+                    return entries
+        return None
 
     def _find_busiest(self) -> Mapping[int, HistoryEntry]:
         """Return what may be cut of the member that has the most of it."""

@@ -25,6 +25,7 @@ from msgspec import Raw, Struct, ValidationError, json
 from gossip.common.config.receivers import ReceiverSpec, parse_receiver
 from gossip.common.presentation.outage import NO_RESPONSE_REASONS, filter_overdue
 from gossip.common.presentation.phrases import format_duration
+from gossip.common.util.slices import enable_time_slicing
 from gossip.core import events as ev
 from gossip.core.effects import Instant
 from gossip.core.membership.feed import HostChange
@@ -124,6 +125,8 @@ class AlertingNode(HostSource, Protocol):
     @property
     def address(self) -> Address: ...
     def alert_senders(self, fingerprint: str) -> Sequence[Address]: ...
+    def member(self, address: Address) -> MemberView | None: ...
+    def count_members(self) -> tuple[int, int]: ...
     def blacklist(self) -> Sequence[MemberView]: ...
     def absent(self) -> Iterable[MemberView]: ...
     def send_to_notifiers(self, name: str, text: str) -> None: ...
@@ -138,10 +141,9 @@ class Notifier:
 
     def __init__(self, node: AlertingNode, saved: Raw | None = None) -> None:
         self._node = node
-        members = node.members()
         self._started = _now()
-        self._saved_starts = {view.entry.address: view.started for view in members}
-        self._startup_ends = self._started.wall + _startup_remaining_s(members)
+        self._saved_starts = {view.entry.address: view.started for view in node.members()}
+        self._startup_ends = self._started.wall + _startup_remaining_s(node)
         self._recorder = IncidentRecorder(node, self._list_trackers, self._startup_ends)
         # These three are keyed by the receiver's fingerprint.
         self._saved_keys: dict[str, str] = {}
@@ -156,7 +158,7 @@ class Notifier:
         # A new token or a corrected URL changes the fingerprint. The change reaches the nodes one by one, and
         # without the claim of the first, each would send the open alert again.
         self._foreign_claims = deque(self._saved.claims, maxlen=_FOREIGN_CLAIMS_MAX)
-        self._startup_timer = gevent.spawn_later(_startup_remaining_s(members), self._finish_startup)
+        self._startup_timer = gevent.spawn_later(_startup_remaining_s(node), self._finish_startup)
         self._reconcile_timer: Greenlet | None = None
         self._replay = ClaimReplay()
         self._replay_timer: Greenlet | None = None
@@ -422,9 +424,15 @@ def _forget_unconfirmed(incidents: Iterable[Incident]) -> None:
             each.forget_deliveries(each.detected_at)  # the turns go on, so that all nodes agree on them
 
 
-def _startup_remaining_s(members: Sequence[MemberView]) -> float:
-    """Return the seconds left in the start-up period of this node, which is `members[0]`."""
-    return max(0.0, (members[0].started or 0) + _STARTUP_S - time.time())
+def _find_start(node: AlertingNode, address: Address) -> float:
+    """Return the Unix time at which a member's process started, or 0 if that is unknown."""
+    view = node.member(address)
+    return (view and view.started) or 0
+
+
+def _startup_remaining_s(node: AlertingNode) -> float:
+    """Return the seconds left in the start-up period of this node."""
+    return max(0.0, _find_start(node, node.address) + _STARTUP_S - time.time())
 
 
 class _Outbox:
@@ -484,19 +492,16 @@ class _Outbox:
 
     def witnesses(self) -> dict[Address, float]:
         """Return the peers with this receiver that were up well before this node, with their start times."""
-        own, *others = self._node.members()
-        before = (own.started or 0) - _STARTUP_S
-        senders = {*self._node.alert_senders(self.receiver)}
-        starts = {view.entry.address: view.started or inf for view in others}
-        return {address: at for address, at in starts.items() if at < before and address in senders}
+        before = _find_start(self._node, self._node.address) - _STARTUP_S
+        starts = {each: _find_start(self._node, each) for each in self._node.alert_senders(self.receiver)}
+        return {address: at for address, at in starts.items() if 0 < at < before}
 
     def _poll(self) -> None:
         """Repeat this node's claims if necessary, and send an alert if one is due. Blocks while sending."""
-        members = self._node.members()
         # During start-up, wait for the claims of peers that were up in the meantime.
-        if (startup_s := _startup_remaining_s(members)) and self.witnesses():
+        if (startup_s := _startup_remaining_s(self._node)) and self.witnesses():
             self.scheduler.pause(_now(), min(1.0, startup_s))
-        view = self._cluster_view(members)
+        view = self._cluster_view()
         if repeated := self.scheduler.claims_to_repeat(_now(), view.senders):
             self._repeat_claims(self, repeated)
         alert = self.scheduler.poll(_now(), view)
@@ -504,10 +509,9 @@ class _Outbox:
         if alert is not None and not self.backoff.is_paused(time.monotonic()):
             self._send(alert)
 
-    def _cluster_view(self, members: Sequence[MemberView]) -> SenderView:
-        """Summarise `members` for the scheduler."""
-        suspected = sum(view.failures > 0 for view in members)
-        return SenderView(self._node.alert_senders(self.receiver), len(members), suspected)
+    def _cluster_view(self) -> SenderView:
+        """Summarise the cluster. This runs ten times a second while hosts change, so it builds no views."""
+        return SenderView(self._node.alert_senders(self.receiver), *self._node.count_members())
 
     def _send(self, alert: PendingAlert) -> None:
         """Deliver an alert, broadcast the claim, and emit an event with the outcome.
@@ -525,12 +529,13 @@ class _Outbox:
             is_late = time.monotonic() > began + SEND_S  # a partition may have just healed
             gevent.sleep(max(HEAL_S * is_late, 0.0 if sending.is_set() else alert.wait_s))
             began = time.monotonic()
+            enable_time_slicing()  # an alert may be about thousands of hosts
             members = self._node.members()
-            refreshed = self.scheduler.refresh(alert, _now(), self._cluster_view(members))
+            tombstones = filter_former_members(self._node.blacklist())
+            refreshed = self.scheduler.refresh(alert, _now(), self._cluster_view())
             if refreshed is None:
                 raise _Outdated
             alert = refreshed
-            tombstones = filter_former_members(self._node.blacklist())
             explain = self._node.explain
             message = compose_alert(
                 alert, AlertContext(members, time.time(), tombstones, lambda each: explain(each).history)

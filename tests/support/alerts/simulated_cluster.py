@@ -216,6 +216,12 @@ class SimulatedNode(FakeNodeApi):
     def absent(self) -> Any:
         return self._views.iter_absent(self.now)
 
+    def member(self, address: Address) -> Any:
+        return self._views.member(address, self.now)
+
+    def count_members(self) -> Any:
+        return self._views.count_members()
+
     def alert_senders(self, fingerprint: str) -> Any:
         return self._views.alert_senders(fingerprint)
 
@@ -252,7 +258,7 @@ class SimulatedNode(FakeNodeApi):
         elif self.now.mono >= outbox.sending[0]:
             (_, alert), outbox.sending = outbox.sending, None
             members = self.members()
-            alert = outbox.scheduler.refresh(alert, self.now, outbox._cluster_view(members))
+            alert = outbox.scheduler.refresh(alert, self.now, outbox._cluster_view())
             if alert is not None and outbox.url in self._site.mute:
                 outbox._broadcast_claim(outbox.scheduler.record_sent(alert, self.now, is_confirmed=False))
             elif alert is not None and outbox.url not in self._site.refusing:

@@ -219,6 +219,12 @@ class NotifyingNode(FakeNodeApi):
             drained="" if address in self.drained_members else None,
         )
 
+    def member(self, address: Address) -> MemberView | None:
+        return next((view for view in self.members() if view.entry.address == address), None)
+
+    def count_members(self) -> tuple[int, int]:
+        return len(self.members()), 0
+
     def alert_senders(self, fingerprint: str) -> list[Address]:
         return [address for address in self.started if address not in self.other_receiver]
 
@@ -426,6 +432,8 @@ def test_no_alert_is_attempted_before_retry_after_has_passed(
     node = Mock(
         address=OWN,
         members=NotifyingNode().members,
+        member=NotifyingNode().member,
+        count_members=NotifyingNode().count_members,
         alert_senders=NotifyingNode().alert_senders,
         blacklist=list,
     )
