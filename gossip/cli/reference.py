@@ -20,7 +20,7 @@ def print_settings(argv: Sequence[str]) -> int:
 def print_events(argv: Sequence[str]) -> int:
     """Run `events`, and return the exit status."""
     about = "Describe the events that a node logs."
-    return _run_print_command("events", about, "an event or a module, such as membership", argv)
+    return _run_print_command("events", about, "an event, a module, or a word such as death or alert", argv)
 
 
 def print_files(argv: Sequence[str]) -> int:
