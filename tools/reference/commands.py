@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import argparse
 import re
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterator, Sequence
 from typing import Final, NoReturn
 from unittest import mock
 
@@ -22,8 +23,7 @@ from tools.reference.markdown import (
     code,
     escape,
     join_page,
-    link,
-    render_table,
+    render_terms,
     render_text,
     render_title,
 )
@@ -31,22 +31,28 @@ from tools.reference.markdown import (
 PAGE_FILE: Final = DOCS_DIR / "COMMANDS.md"
 
 _MODES: Final = {"sim": ("--scorecard",)}  # options that select a separate parser
-_HELP_REFERENCE: Final = re.compile(r"`([\w -]+) --help`")  # becomes a link to that command's section
+_LAB_GROUP: Final = "test and learn"  # the page only names most options of these commands
+_DEFAULT: Final = re.compile(r"\(default.*?\)")
+_FORMAT: Final = re.compile(r"[\d_]")  # a range, an example or a name
+_Argument = tuple[str, str]  # as the user types it, and its description
 _SHELL_HEADINGS: Final = {
     READ_ONLY: "Read-only commands",
     CHANGE: "Commands that change state",
     SHELL: "Session commands",
 }
 _INTRODUCTION: Final = """\
-This page lists the subcommands of `gossipd` and the commands of its shell. `make install` installs the
-`gossipd` command. [SETTINGS.md](SETTINGS.md) lists the keys that `--set` accepts.
+`gossipd --help` and the shell's `help COMMAND` also show examples.
+
+## Shared options
+
+Commands below only name these options. `--json` prints JSON, for scripts.
 """
+_LAB_INTRODUCTION: Final = "`gossipd COMMAND --help` explains all options of these commands.\n"
 _SHELL_INTRODUCTION: Final = """\
 ## Shell commands
 
-Type these commands in a node's [shell](SHELL.md), or run them as `gossipd COMMAND`. If several nodes run on
-the host, `--socket NODE` selects one by its name, port, ip:port or control socket. `quit`, `clear` and
-`detach` work only in a shell.
+Type these commands in a node's [shell](SHELL.md), or run them as `gossipd COMMAND`, with `--socket` if the
+host has several nodes. `quit`, `clear` and `detach` work only in a shell.
 """
 
 
@@ -73,76 +79,84 @@ def capture_parser(argv: Sequence[str]) -> CommandLineParser:
 
 def render_page() -> str:
     """Return the text of docs/COMMANDS.md."""
-    lines = [*render_title("Commands"), _INTRODUCTION, *_render_overview()]
-    for group, commands in group_subcommands().items():
+    groups = {group: _capture_group(group) for group in group_subcommands()}
+    counts = Counter(
+        argument
+        for group, parsers in groups.items()
+        for parser in parsers.values()
+        for argument in _list_arguments(parser)
+        if group != _LAB_GROUP
+    )
+    shared = [argument for argument, count in counts.items() if count > 1 and argument[0] != "--json"]
+    lines = [*render_title("Commands"), _INTRODUCTION, *_render_arguments(shared)]
+    for group, parsers in groups.items():
         lines += [f"## {group.capitalize()}", ""]
-        if group == "run a node":
-            lines += _render_node_command()
-        for name in (command.name for command in commands):
-            if name in CLI_SUBCOMMANDS:
-                lines += _render_subcommand([name])
-                for option in _MODES.get(name, ()):
-                    lines += _render_subcommand([name, option])
+        if group == _LAB_GROUP:
+            lines.append(_LAB_INTRODUCTION)
+        for name, parser in parsers.items():
+            lines += _render_subcommand(name, parser, shared, is_brief=group == _LAB_GROUP)
     lines.append(_SHELL_INTRODUCTION)
     for group, heading in _SHELL_HEADINGS.items():
         lines += [f"### {heading}", ""]
         lines += _render_shell_commands([spec for spec in sorted_commands() if spec.group == group])
-    text = join_page(lines)
-    return _HELP_REFERENCE.sub(lambda found: link(code(found[1]), f"gossipd {found[1]}"), text)
+    return join_page(lines)
 
 
-def _render_overview() -> list[str]:
-    """Return a table of all commands in `--help`, each linked to its section."""
-    rows = []
-    for group, commands in group_subcommands().items():
-        for command in commands:
-            anchor = f"gossipd-{command.name}" if command.name in CLI_SUBCOMMANDS else "shell-commands"
-            rows.append((group, f"[`{command.name}`](#{anchor})", escape(command.summary)))
-    return render_table(("Group", "Command", "Purpose"), rows)
+def _capture_group(group: str) -> dict[str, CommandLineParser]:
+    """Return the parsers of a group's subcommands, by the words that start them."""
+    argvs: list[list[str]] = [[]] if group == "run a node" else []
+    for name in (command.name for command in group_subcommands()[group]):
+        if name in CLI_SUBCOMMANDS:
+            argvs += [[name], *([name, option] for option in _MODES.get(name, ()))]
+    return {" ".join(["gossipd", *argv]): capture_parser(argv) for argv in argvs}
 
 
-def _render_node_command() -> list[str]:
-    """Return the section on starting a node. The overview replaces the description's list of commands."""
-    parser = capture_parser([])
-    description = (parser.description or "").partition("\n\n")[0]
-    examples = [line.strip() for line in (parser.epilog or "").splitlines() if line.startswith("  ")]
-    return [
-        *("### gossipd", ""),
+def _render_subcommand(
+    name: str, parser: CommandLineParser, shared: Collection[_Argument], *, is_brief: bool
+) -> list[str]:
+    """Return a subcommand's section. Shared arguments are only named.
+
+    If `is_brief`, so is any argument whose description has no format or limit, but with its default.
+    """
+    description = parser.description or ""
+    epilog = parser.epilog or ""
+    if name == "gossipd":  # the rest of its help lists the other commands, and examples
+        description = description.partition("\n\n")[0]
+        epilog = ""
+    described = []
+    named = []
+    for usage, text in _list_arguments(parser):
+        if (usage, text) in shared or usage == "--json":
+            named.append(code(usage))
+        elif is_brief and not _FORMAT.search(_DEFAULT.sub("", text)):
+            named.append(" ".join([code(usage), *map(escape, _DEFAULT.findall(text))]))
+        else:
+            described.append((usage, text))
+    lines = [
+        f"### {name}",
+        "",
         *_render_usage(parser),
         *render_text(description),
-        *_render_arguments(parser),
-        *("Examples:", "", *(f"    {example}" for example in examples), ""),
+        *_render_arguments(described),
     ]
-
-
-def _render_subcommand(argv: Sequence[str]) -> list[str]:
-    parser = capture_parser(argv)
-    lines = [f"### gossipd {' '.join(argv)}", "", *_render_usage(parser)]
-    if parser.description:
-        lines += render_text(parser.description)
-    lines += _render_arguments(parser)
-    if parser.epilog:
-        lines += render_text(parser.epilog)
-    return lines
+    if named:
+        lines += [f"{'Also' if described else 'Arguments'}: {', '.join(named)}.", ""]
+    return [*lines, *render_text(epilog)]
 
 
 def _render_usage(parser: CommandLineParser) -> list[str]:
-    """Return the parser's own usage, or else one derived from its arguments, as a code block."""
-    actions = _visible_actions(parser)
-    words = [parser.prog]
-    words += [_format_action(action) for action in actions if action.required or not action.option_strings]
-    if any(action.option_strings and not action.required for action in actions):
-        words.append("[options]")
-    usage = parser.usage or " ".join(words)
-    return [*(f"    {line.strip()}" for line in usage.splitlines()), ""]
+    """Return the parser's own usage, or else its required arguments, as a code block; or nothing."""
+    required = [_format_action(action) for action in _visible_actions(parser) if action.required]
+    usage = parser.usage or (" ".join([parser.prog, *required, "[options]"]) if required else "")
+    return [*(f"    {line.strip()}" for line in usage.splitlines()), ""] if usage else []
 
 
-def _render_arguments(parser: CommandLineParser) -> list[str]:
-    rows = [
-        (code(_format_action(action)), escape((action.help or "") % vars(action)))
-        for action in _visible_actions(parser)
-    ]
-    return render_table(("Argument", "Description"), rows)
+def _list_arguments(parser: CommandLineParser) -> list[_Argument]:
+    return [(_format_action(each), (each.help or "") % vars(each)) for each in _visible_actions(parser)]
+
+
+def _render_arguments(arguments: Sequence[_Argument]) -> list[str]:
+    return render_terms((code(usage), escape(text)) for usage, text in arguments)
 
 
 def _visible_actions(parser: CommandLineParser) -> list[argparse.Action]:
@@ -162,10 +176,11 @@ def _format_action(action: argparse.Action) -> str:
 def _render_shell_commands(specs: Sequence[Command]) -> Iterator[str]:
     """Yield a list of shell commands with their options. Commands with the same usage appear once."""
     for spec in {(spec.usage, spec.summary): spec for spec in specs}.values():
-        yield f"- {code(spec.usage)}: {escape(spec.summary)}"
+        takes_json = " [--json]" if any(option.usage == "--json" for option in spec.options) else ""
+        yield f"- {code(spec.usage + takes_json)}: {escape(spec.summary)}"
         for option in spec.options:
-            choices = f" ({', '.join(option.choices)})" if option.choices else ""
-            yield f"  - {code(option.usage)}: {escape(option.description)}{choices}"
-        if spec.example and spec.example != spec.name:
-            yield f"  - Example: {code(spec.example)}"
+            if option.usage != "--json":
+                is_listed = option.choices and not option.usage.endswith("DIGIT")
+                choices = f" ({', '.join(option.choices)})" if is_listed else ""
+                yield f"  - {code(option.usage)}: {escape(option.description)}{choices}"
     yield ""

@@ -1,127 +1,134 @@
-"""Generate docs/EVENTS.md from the catalogue of events."""
+"""Generate docs/EVENTS.md from the catalogue of events.
+
+The page names every field, but describes only those with a set of values, a format or a limit. The others
+are left to `gossipd events` and the schema, as are the details of a description.
+"""
 
 from __future__ import annotations
 
 import inspect
+import re
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from gossip.server.log.catalogue import CATALOGUE, EventSpec
 from gossip.server.log.event_docs import (
     COMMON_FIELD_DOCS,
+    FIELD_DOCS,
     MODULE_DOCS,
     describe_field,
-    describe_logging,
     describe_type,
     fields_of,
 )
+from gossip.server.log.event_topics import TOPICS, Topic
 from tools.reference.markdown import (
     DOCS_DIR,
+    abridge,
     code,
     escape,
     join_page,
     link,
     render_table,
-    render_text,
+    render_terms,
     render_title,
+    states_fact,
 )
 
 PAGE_FILE: Final = DOCS_DIR / "EVENTS.md"
-_FIELD_HEADER: Final = ("Field", "Type", "Description")
-_RECURRING_MIN: Final = 8  # a field that so many events describe alike is described once
-_FieldRow = tuple[str, str, str]
+_EXACT: Final = re.compile(r"`|\d|UTC|Unix|negative")  # a description that has values, a format or a limit
+_IN_FULL: Final = ("member_blacklisted",)  # troubleshooting sends readers to these fields
+_VALUE: Final = re.compile(r"`\w+`")
 
 _INTRODUCTION: Final = """\
-A node logs one JSON object per line, and one line per event. This page lists every event with its fields.
-[events.schema.json](../config/events.schema.json) has the same information as a JSON Schema.
+A node logs each event as one line of JSON. `gossipd events NAME` prints its full description, with the type
+and meaning of every field; so does [events.schema.json](../config/events.schema.json). NAME may also be an
+ordinary word, such as `death`, `alert` or `liar`.
 
+## Finding an event
+
+{topics}
 ## Common fields
 
-These fields come first, in this order; `repeated` comes last. The event's own fields are in between. A field
-without a value is left out. Static fields from [`log.fields`](SETTINGS.md#logfields) follow `id`.
+A line begins with these fields and [`log.fields`](SETTINGS.md#logfields); `repeated` comes last.
 
 {common}
-## Recurring fields
+In the events' own fields, `member`, `peer` and `sender` are addresses (`ip:port`), `timestamp` is in Unix
+seconds, `_s` means seconds and `_ms` milliseconds. These mean the same in several events:
 
-These fields mean the same in many events. An event names those that it has, and describes its other fields in
-a table.
+{shared}
+## Repeated events
 
-{recurring}
-## Membership changes
-
-| A member | Event |
-| --- | --- |
-| joined | [`member_added`](#member_added) |
-| is dead | [`member_blacklisted`](#member_blacklisted) with `"status":"dead"` |
-| left gracefully | [`member_blacklisted`](#member_blacklisted) with `"status":"left"` |
-| misbehaved | [`member_blacklisted`](#member_blacklisted) with `"status":"misbehaving"` |
-| rejoined | [`member_forgiven`](#member_forgiven) |
-| is flapping | [`member_unsteady`](#member_unsteady) |
-| became unhealthy, or healthy again | [`member_ill`](#member_ill), [`member_well`](#member_well) |
+Events that can recur are rate-limited for each subject, such as a member or a client's IP, so that no fault
+or hostile member can fill the disk. By default, a node writes five identical events (durations aside) in
+[ten seconds](SETTINGS.md#logrepeat_window_s). Of differing events, it writes 100 at once, and one per second
+in the long run. A summary line has the latest suppressed event, and their number in `repeated`. To count
+events, add up `repeated`, using 1 for a line without it.
 
 ## Levels and modules
 
-`log.level` is the lowest level that is written. `log.levels` overrides it for individual modules:
-
-    gossipd --set log.level=warning --set log.levels=membership=info,hints=debug
-
-{modules}
-## Repeated events
-
-Some events are rate-limited, so that neither a recurring fault nor a hostile member can fill the disk. The
-limits apply separately to each subject, such as a member or a client's IP:
-
-- A repeat is identical to the subject's previous event, apart from durations. The node writes the first five
-  identical events within ten seconds.
-- Events that differ are all written, up to 100 at once and one per second in the long run.
-
-A summary line then has the latest suppressed event, and their number in `repeated`. To count events, add up
-`repeated`, using 1 for a line without it.
-[`log.repeat_window_s`](SETTINGS.md#logrepeat_window_s) and the two settings after it change the limits.
+Each entry below gives an event's level and fields; `?` marks a field that may be absent.
+[`log.levels`](SETTINGS.md#loglevels) sets the lowest level that each module writes.
 """
 
 
 def render_page() -> str:
     """Return the text of docs/EVENTS.md."""
-    by_module = {name: [spec for spec in CATALOGUE.values() if spec.module == name] for name in MODULE_DOCS}
-    common = [(code(name), escape(meaning)) for name, meaning in COMMON_FIELD_DOCS.items()]
-    modules = [
-        (code(name), escape(about), ", ".join(link(code(spec.name), spec.name) for spec in by_module[name]))
-        for name, about in MODULE_DOCS.items()
-    ]
-    counts = Counter(row for spec in CATALOGUE.values() for row in _list_fields(spec))
-    recurring = sorted(row for row, count in counts.items() if count >= _RECURRING_MIN)
+    counts = Counter(field for spec in CATALOGUE.values() for field in _describe_fields(spec).items())
+    shared = {
+        name: text
+        for (name, text), count in sorted(counts.items())
+        if count > 1 and _EXACT.search(text) and text.startswith(FIELD_DOCS[name])
+    }
     introduction = _INTRODUCTION.format(
-        common="\n".join(render_table(("Field", "Description"), common)),
-        recurring="\n".join(render_table(_FIELD_HEADER, recurring)),
-        modules="\n".join(render_table(("Module", "Subject", "Events"), modules)),
+        topics="\n".join(render_table(("Question", "Events"), [_render_topic(topic) for topic in TOPICS])),
+        common="\n".join(_render_fields(COMMON_FIELD_DOCS)),
+        shared="\n".join(_render_fields(shared)),
     )
     lines = [*render_title("Events"), introduction]
-    for name, specs in by_module.items():
-        lines += [f"## Module {name}", ""]
-        for spec in specs:
-            lines += _render_event(spec, recurring)
+    for module in MODULE_DOCS:
+        lines += [f"## Module {module}", ""]
+        for spec in CATALOGUE.values():
+            if spec.module == module:
+                lines += _render_event(spec, shared)
     return join_page(lines)
 
 
-def _render_event(spec: EventSpec, recurring: Collection[_FieldRow]) -> Iterator[str]:
-    """Yield an event's heading, description and fields. The fields in `recurring` are only named."""
-    yield from (f"### {spec.name}", "")
-    yield from render_text(f"{inspect.getdoc(spec.event)}\n\n{describe_logging(spec, is_brief=True)}")
-    rows = _list_fields(spec)
-    if names := [row[0] for row in rows if row in recurring]:
-        yield from (f"{link('Recurring fields', 'recurring-fields')}: {', '.join(names)}", "")
-    yield from render_table(_FIELD_HEADER, [row for row in rows if row not in recurring])
+def _render_topic(topic: Topic) -> tuple[str, str]:
+    links = [link(code(event), event) for event in topic.events.split()]
+    if topic.status:
+        links[0] += f' with `"status":"{topic.status}"`'
+    return topic.question, ", ".join(links)
 
 
-def _list_fields(spec: EventSpec) -> list[_FieldRow]:
-    """Return the name, type and description of each of an event's own fields, in Markdown."""
-    return [
-        (
-            code(name),
-            describe_type(name, hint) + ("; optional" if is_optional else ""),
-            escape(describe_field(spec.name, name)),
-        )
-        for name, hint, is_optional in fields_of(spec.event)
-    ]
+def _render_event(spec: EventSpec, shared: Mapping[str, str]) -> Iterator[str]:
+    """Yield an event's heading and paragraph, and what `shared` does not say about its fields."""
+    level = spec.level + "".join(
+        f", or {lower} if `{spec.event.lower_by}` is `{value}`" for value, lower in spec.event.lower.items()
+    )
+    names = [code(name) + "?" * is_optional for name, _, is_optional in fields_of(spec.event)]
+    fields = f" ({', '.join(names)})" if names else ""
+    summary, *details = (inspect.getdoc(spec.event) or "").split("\n\n")
+    description = " ".join([summary, *map(abridge, filter(states_fact, details))])
+    yield from (f"### {spec.name}", "", f"*{level}*{fields}: {escape(description)}", "")
+    yield from _render_fields(
+        {
+            name: text
+            for name, text in _describe_fields(spec).items()
+            if text != shared.get(name) and (name in shared or _EXACT.search(text) or spec.name in _IN_FULL)
+        }
+    )
+
+
+def _describe_fields(spec: EventSpec) -> dict[str, str]:
+    """Return the description of each of an event's own fields, with the values that its type allows."""
+    fields = {}
+    for name, hint, _ in fields_of(spec.event):
+        text = describe_field(spec.name, name)
+        values = [value for value in _VALUE.findall(describe_type(name, hint)) if value not in text]
+        fields[name] = f"{text}: {', '.join(values)}" if values else text
+    return fields
+
+
+def _render_fields(descriptions: Mapping[str, str]) -> list[str]:
+    return render_terms((code(name), escape(text)) for name, text in descriptions.items())

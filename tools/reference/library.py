@@ -1,9 +1,13 @@
-"""Generate docs/API.md from the signatures and docstrings of the library's public classes."""
+"""Generate docs/API.md from the signatures and docstrings of the library's public classes.
+
+Each class, method and property has one entry. Parameter types and examples are left to Python's `help`.
+"""
 
 from __future__ import annotations
 
 import dataclasses
 import inspect
+import re
 from collections.abc import Callable, Iterator
 from typing import Any, Final, get_overloads
 
@@ -11,16 +15,7 @@ import gossip
 from gossip import aio, testing
 from gossip.client.event_queue import BlockingIterator, Events
 from gossip.client.moves import Moves
-from tools.reference.markdown import (
-    DOCS_DIR,
-    code,
-    join_page,
-    link,
-    render_code,
-    render_table,
-    render_text,
-    render_title,
-)
+from tools.reference.markdown import DOCS_DIR, code, join_code, join_page, render_text, render_title
 
 PAGE_FILE: Final = DOCS_DIR / "API.md"
 
@@ -31,10 +26,16 @@ INTERNAL: Final = {
     "World": ("instant", "carry_out", "leave", "ask"),
 }
 _ITERATORS: Final = (Events, Moves, BlockingIterator)  # returned by `Cluster`, and never created by programs
-_WIDTH: Final = 100
+_EXAMPLE: Final = re.compile(r"^(?:>>>|The examples ).*(?:\n.+)*", re.MULTILINE)
+_ASYNCIO_DIFFERENCES: Final = """
+
+These methods work as in `gossip.Cluster`, but with `await`: {awaited}. Use `attach` with `async with`, and
+the results of `events` and `moves` with `async for`. Call `events` inside the running event loop; it has no
+`wake`. `address` is the same.
+"""
 _INTRODUCTION: Final = """\
-This page lists the public classes of the `gossip` package. The [library's guide](LIBRARY.md) shows how to use
-them. Programs receive the iterators from `Cluster.events` and `Cluster.moves`, and never create them.
+The [library's guide](LIBRARY.md) shows how to use these classes. A method shows its signature, and a
+property its type. Python's `help()` adds the types of parameters and fields, and examples.
 """
 
 
@@ -42,44 +43,44 @@ def render_page() -> str:
     """Return the text of docs/API.md."""
     groups = {module.__name__: _exported_objects(module) for module in (gossip, aio, testing)}
     groups["Iterators"] = {each.__name__: each for each in _ITERATORS}
-    index = [
-        (link(group, group), ", ".join(link(code(each.__name__), name) for name, each in objects.items()))
-        for group, objects in groups.items()
-    ]
-    lines = [*render_title("Python API"), _INTRODUCTION, *render_table(("Section", "Contents"), index)]
-    documented: dict[object, str] = {}
-    for group, objects in groups.items():
+    lines = [*render_title("Python API"), _INTRODUCTION]
+    for group, classes in groups.items():
         lines += [f"## {group}", ""]
-        for name, each in objects.items():
-            lines += [f"### {name}", ""]
-            lines += (
-                _render_class(name, each, documented) if inspect.isclass(each) else _render_function(each)
-            )
+        for name, cls in classes.items():
+            lines += _render_class(name, cls)
     return join_page(lines)
 
 
 def _exported_objects(module: Any) -> dict[str, Any]:
-    """Return the classes and functions in a module's `__all__` by full name, in the order of their source."""
+    """Return the classes in a module's `__all__` by full name, in the order of their source."""
     found = [each for name in module.__all__ if not inspect.ismodule(each := getattr(module, name))]
     source_order = {each: [*vars(inspect.getmodule(each))].index(each.__name__) for each in found}
     found.sort(key=lambda each: (each.__module__, source_order[each]))
     return {f"{module.__name__}.{each.__name__}": each for each in found}
 
 
-def _render_class(name: str, cls: type, documented: dict[object, str]) -> Iterator[str]:
-    """Yield a class with its methods. `documented` has the headings of earlier methods, and is updated."""
-    yield from render_code(_format_class(cls), "python")
-    yield from render_text(inspect.getdoc(cls) or "")
-    if _has_public_constructor(cls) and (constructor := vars(cls)["__init__"].__doc__):
-        yield from render_text(f"Constructor: {inspect.cleandoc(constructor)}")
+def _render_class(name: str, cls: type) -> Iterator[str]:
+    """Yield a class with its methods and properties. Of `aio.Cluster`, yield only what differs."""
+    text = inspect.getdoc(cls) or ""
     attributes = _public_attributes(cls)
-    shared = [link(code(key), documented[value]) for key, value in attributes.items() if value in documented]
-    if shared:
-        yield from (f"Shared with the blocking class: {', '.join(shared)}.", "")
+    if cls is aio.Cluster:
+        same = [key for key in attributes if hasattr(gossip.Cluster, key) and key != "answers"]
+        awaited = [key for key in same if inspect.iscoroutinefunction(attributes[key])]
+        text += _ASYNCIO_DIFFERENCES.format(awaited=join_code(awaited))
+        attributes = {key: value for key, value in attributes.items() if key not in same}
+    elif _has_public_constructor(cls):
+        text += f"\n\nConstructor: {inspect.getdoc(vars(cls)['__init__'])}"
+    if cls in (Events, Moves):
+        attributes = {}  # they only implement those of `BlockingIterator`
+    yield from (f"### {name}", "", *_render_entry(_format_class(cls), text))
     for key, value in attributes.items():
-        if value not in documented:
-            documented[value] = f"{name}.{key}"
-            yield from (f"#### {name}.{key}", "", *_render_function(value))
+        yield from (f"#### {name}.{key}", "", *_render_attribute(value))
+
+
+def _render_entry(signatures: list[str], docstring: str) -> list[str]:
+    """Return the signatures and then a docstring, without its examples."""
+    first, *rest = render_text(_EXAMPLE.sub("", docstring))
+    return [f"{' or '.join(map(code, signatures))}: {first}" if signatures else first, *rest]
 
 
 def _has_public_constructor(cls: type) -> bool:
@@ -99,29 +100,38 @@ def _public_attributes(cls: type) -> dict[str, Any]:
 
 
 def _format_class(cls: type) -> list[str]:
-    """Return a class's declaration: with the constructor's parameters, or with its bases and fields."""
+    """Return a class's constructor or fields as a call, or else its bases, or else nothing."""
+    if cls is aio.Cluster:
+        return []  # its docstring refers to `gossip.Cluster`
     if _has_public_constructor(cls):
-        return _format_call(f"class {cls.__name__}", _format_parameters(vars(cls)["__init__"]))
+        return [f"{cls.__name__}({_format_parameters(vars(cls)['__init__'])})"]
+    if dataclasses.is_dataclass(cls) and (fields := dataclasses.fields(cls)):
+        return [f"{cls.__name__}({', '.join(field.name for field in fields)})"]
     bases = [each.__name__ for each in cls.__bases__ if each is not object and each.__name__[0] != "_"]
-    head = f"class {cls.__name__}({', '.join(bases)})" if bases else f"class {cls.__name__}"
-    if not dataclasses.is_dataclass(cls):
-        return [head]
-    return [f"{head}:", *(f"    {field.name}: {field.type}" for field in dataclasses.fields(cls))]
+    return [f"class {cls.__name__}({', '.join(bases)})"] if bases else []
 
 
-def _render_function(value: Any) -> list[str]:
-    """Return the signatures and the docstring of a function, method or property."""
+def _render_attribute(value: Any) -> list[str]:
+    """Return the signatures and the docstring of a method, or the type and the docstring of a property."""
     function: Any = value.fget if isinstance(value, property) else inspect.unwrap(value)
-    lines = [] if inspect.isfunction(value) else [f"@{type(value).__name__}"]
-    keyword = "async def" if inspect.iscoroutinefunction(function) else "def"
+    docstring = inspect.getdoc(function) or ""
+    if isinstance(value, property):
+        return _render_entry([function.__annotations__["return"]], docstring)
+    name = function.__name__
+    if isinstance(value, classmethod):
+        name = function.__qualname__
+    elif inspect.iscoroutinefunction(function):
+        name = f"await {name}"
+    signatures = []
     for variant in get_overloads(function) or [function]:
-        result = f" -> {variant.__annotations__['return']}"
-        lines += _format_call(f"{keyword} {function.__name__}", _format_parameters(variant), result)
-    return [*render_code(lines, "python"), *render_text(inspect.getdoc(function) or "")]
+        call = f"{name}({_format_parameters(variant)})"
+        result = variant.__annotations__["return"]
+        signatures.append(call if result == "None" else f"{call} -> {result}")
+    return _render_entry(signatures, docstring)
 
 
-def _format_parameters(function: Callable[..., object]) -> list[str]:
-    """Return a function's parameters as in its source, with `/` and `*`, but without `self` or `cls`."""
+def _format_parameters(function: Callable[..., object]) -> str:
+    """Return a function's parameters with their defaults, `/` and `*`, but without `self` or `cls`."""
     parts: list[str] = []
     previous = None
     for each in inspect.signature(function).parameters.values():
@@ -129,20 +139,12 @@ def _format_parameters(function: Callable[..., object]) -> list[str]:
             continue
         if each.kind is each.KEYWORD_ONLY and previous not in (each.KEYWORD_ONLY, each.VAR_POSITIONAL):
             parts.append("*")
-        text = f"{each.replace(default=each.empty, annotation=each.empty)}: {each.annotation}"
+        text = str(each.replace(default=each.empty, annotation=each.empty))
         if each.default is not each.empty:
-            text += " = ..." if callable(each.default) else f" = {each.default!r}"
+            text += "=..." if callable(each.default) else f"={each.default!r}"
         if each.kind is each.POSITIONAL_ONLY:
             parts = [*parts[:-1], text, "/"]  # moves the slash
         else:
             parts.append(text)
         previous = each.kind
-    return parts
-
-
-def _format_call(head: str, parameters: list[str], tail: str = "") -> list[str]:
-    """Return a signature as one line if it fits, and otherwise with one parameter per line."""
-    line = f"{head}({', '.join(parameters)}){tail}"
-    return (
-        [line] if len(line) <= _WIDTH else [f"{head}(", *(f"    {each}," for each in parameters), f"){tail}"]
-    )
+    return ", ".join(parts)

@@ -3,7 +3,7 @@
 Blank lines separate blocks. Within a block, these forms keep their structure, and other lines are prose:
 
     - an item                 a list; indented lines continue an item
-      term   description      a table of terms, indented by two spaces; deeper lines continue a row
+      term   description      a list of terms, indented by two spaces; deeper lines continue an item
     name: description         a list of arguments, if the whole block has this form
     >>> example               a doctest, up to the end of the block
 """
@@ -28,6 +28,28 @@ _INLINE: Final = re.compile(
 )
 _ROW: Final = re.compile(r" {2}(\S.*?) {2,}(\S.*)")
 _ARGUMENT: Final = re.compile(r"([a-z_]+(?:, [a-z_]+)*): (.*)")
+_SENTENCE_END: Final = re.compile(r"(?<=\.)\s+(?![a-z])")
+# What `abridge` never drops: a number, a value, a default, a bound, a requirement or a variable.
+_FACT: Final = re.compile(
+    r"""\d | " | \s=\s | `\W` | [A-Z]_[A-Z] | ^At\ (?:most|least) | ^Required
+    | \b(?:default|must|twice|half|two|three|four|five|ten|day|minute|second)s?\b(?!-)""",
+    re.VERBOSE,
+)
+
+
+def abridge(paragraph: str) -> str:
+    """Cut a paragraph after its last sentence that states a fact to look up, or else after its first.
+
+    Only the end is dropped, because a sentence may refer to any that precedes it.
+    """
+    sentences = _SENTENCE_END.split(paragraph)
+    while len(sentences) > 1 and not states_fact(sentences[-1]):
+        sentences.pop()
+    return " ".join(sentences)
+
+
+def states_fact(text: str) -> bool:
+    return bool(_FACT.search(text))
 
 
 def render_title(title: str) -> list[str]:
@@ -52,15 +74,15 @@ def _render_block(lines: Sequence[str]) -> Iterator[str]:
     items = _join_continuations(lines)
     arguments = [found for item in items if (found := _ARGUMENT.fullmatch(item))]
     if arguments and len(arguments) == len(items):
-        yield from (f"- {', '.join(map(code, each[1].split(', ')))}: {escape(each[2])}" for each in arguments)
-        yield ""
+        yield from render_terms((join_code(each[1].split(", ")), escape(each[2])) for each in arguments)
         return
     for form, group in groupby(items, _classify_line):
         if form == "list":
             yield from (*(f"- {escape(item[2:])}" for item in group), "")
         elif form == "table":
-            rows = [(code(row[1]), escape(row[2])) for row in map(_ROW.fullmatch, group) if row]
-            yield from render_table(("Name", "Description"), rows)
+            yield from render_terms(
+                (code(row[1]), escape(row[2])) for row in map(_ROW.fullmatch, group) if row
+            )
         else:
             yield from (escape(" ".join(group)), "")
 
@@ -80,6 +102,12 @@ def _join_continuations(lines: Iterable[str]) -> list[str]:
     return items
 
 
+def render_terms(terms: Iterable[tuple[str, str]]) -> list[str]:
+    """Return a list of terms with their descriptions and a blank line, or nothing. Both are Markdown."""
+    lines = [f"- {term}: {description}" for term, description in terms]
+    return [*lines, ""] if lines else []
+
+
 def render_table(header: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
     """Return a table and a blank line, or nothing if there are no rows. The cells are Markdown."""
     if not rows:
@@ -95,6 +123,10 @@ def render_code(lines: Iterable[str], language: str) -> list[str]:
 
 def code(text: str) -> str:
     return f"`{text}`"
+
+
+def join_code(names: Iterable[str]) -> str:
+    return ", ".join(map(code, names))
 
 
 def link(label: str, heading: str, page: str = "") -> str:

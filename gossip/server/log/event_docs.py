@@ -286,16 +286,11 @@ def describe_type(name: str, hint: Any) -> str:
     return f"{_TYPES[hint]}, {unit_of(name)}" if unit_of(name) else _TYPES[hint]
 
 
-def describe_logging(spec: EventSpec, *, is_brief: bool = False) -> str:
-    """Return a sentence with an event's module and level, and the fields that it is rate-limited by.
-
-    If `is_brief`, say nothing about an event that is never rate-limited.
-    """
+def describe_logging(spec: EventSpec) -> str:
+    """Return a sentence with an event's module and level, and the fields that it is rate-limited by."""
     level = spec.level + "".join(
         f", or {one} if `{spec.event.lower_by}` is `{why}`" for why, one in spec.event.lower.items()
     )
     same = " and ".join(f"`{name}`" for name in spec.repeats)
-    if is_brief and not same:
-        return f"Module {spec.module}, level {level}."
     repeats = f"rate-limited for each {same}" if same else "never rate-limited"
     return f"Module {spec.module}, level {level}; {repeats}."

@@ -29,8 +29,20 @@ def test_the_page_is_up_to_date_in_any_terminal(terminal: dict[str, str]) -> Non
 def test_the_page_has_every_subcommand_and_shell_command() -> None:
     page = PAGE_FILE.read_text("utf-8")
     assert [name for name in CLI_SUBCOMMANDS if f"### gossipd {name}\n" not in page] == []
-    assert [spec.name for spec in sorted_commands() if f"- `{spec.usage}`: " not in page] == []
+    assert [spec.name for spec in sorted_commands() if f"- `{spec.usage}" not in page] == []
+    options = {option.usage for spec in sorted_commands() for option in spec.options}
+    assert [usage for usage in options if f"`{usage}`" not in page] == []
 
 
-def test_the_tables_of_a_help_text_stay_tables() -> None:
-    assert "\n| `dead` | the members that died or left |\n" in PAGE_FILE.read_text("utf-8")
+def test_a_shared_option_is_described_once_and_named_by_its_commands() -> None:
+    page = PAGE_FILE.read_text("utf-8")
+    assert page.count("- `--at HOST`: ") == 1
+    assert "`--at HOST`" in page.partition("### gossipd roll\n")[2].partition("###")[0]
+
+
+def test_an_option_without_a_description_keeps_its_default() -> None:
+    assert "`--nodes N` (default 5)" in PAGE_FILE.read_text("utf-8")
+
+
+def test_the_tables_of_a_help_text_become_lists() -> None:
+    assert "\n- `dead`: the members that died or left\n" in PAGE_FILE.read_text("utf-8")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tools.reference.markdown import escape, render_text
+from tools.reference.markdown import abridge, escape, render_text
 
 
 @pytest.mark.parametrize(
@@ -30,7 +30,7 @@ def test_text_is_shown_as_it_was_written(text: str, markdown: str) -> None:
         ("A list:\n- one\n  more\n- two\nThe end.", "A list:\n\n- one more\n- two\n\nThe end.\n"),
         (
             "A table:\n  a|b   one\n        more\n  c     two",
-            "A table:\n\n| Name | Description |\n| --- | --- |\n| `a\\|b` | one more |\n| `c` | two |\n",
+            "A table:\n\n- `a|b`: one more\n- `c`: two\n",
         ),
         ("a, b: one\n    more\nc: two", "- `a`, `b`: one more\n- `c`: two\n"),
         ("A sentence with a\ncolon: inside.", "A sentence with a colon: inside.\n"),
@@ -39,3 +39,16 @@ def test_text_is_shown_as_it_was_written(text: str, markdown: str) -> None:
 )
 def test_blocks_keep_their_structure(text: str, markdown: str) -> None:
     assert "\n".join(render_text(text)) == markdown
+
+
+@pytest.mark.parametrize(
+    ("text", "abridged"),
+    [
+        ("A queue. It is fair. Use it.", "A queue."),
+        ("A queue. It has a limit. That is 8 MiB. Use it.", "A queue. It has a limit. That is 8 MiB."),
+        ("A delay. At most retry_max_s. It is random.", "A delay. At most retry_max_s."),
+        ("A list. [] =\nany. Use it.", "A list. [] =\nany."),
+    ],
+)
+def test_abridging_drops_only_what_follows_the_last_fact(text: str, abridged: str) -> None:
+    assert abridge(text) == abridged
