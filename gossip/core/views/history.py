@@ -26,7 +26,6 @@ from gossip.core.text import printable
 from gossip.core.views.member_log import MemberLog
 from gossip.core.views.models import ArrivalKind, DepartureKind, HistoryEntry, HistoryKind, MemberView
 from gossip.core.wire.address import Address
-from gossip.core.wire.health_tags import parse_health_summary
 from gossip.core.wire.record import Record
 
 MAX_HISTORY_ENTRIES = 500
@@ -73,12 +72,6 @@ class History:
         self._healthy_since: dict[HostId, float] = {}
         self._departed: set[HostId] = set()  # the former members that have entries
         for entry in restored:
-            if entry.kind == "ill" and not (entry.failing or entry.more_failing) and entry.drained is None:
-                health = parse_health_summary(0, entry.detail)  # older snapshots have only the text
-                failing = {check.name: check.why for check in health.failing}
-                entry = replace(
-                    entry, failing=failing, more_failing=health.more_failing, drained=health.drained
-                )
             self._add(entry)
 
     def __iter__(self) -> Iterator[HistoryEntry]:

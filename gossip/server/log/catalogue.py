@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from operator import attrgetter
 from typing import Final, NamedTuple
@@ -31,35 +30,6 @@ class EventSpec(NamedTuple):
     member_field: str  # the attribute that holds a member's address, or ""
 
 
-class Synonym(NamedTuple):
-    """What the log writes for a name that readers look for: an event, and the value of its `status`."""
-
-    event: str
-    status: str = ""
-
-    def describe(self) -> str:
-        return f'{self.event} with "status":"{self.status}"' if self.status else self.event
-
-
-# Keyed by the words that the shell, hooks, the library and similar programs use, without `member_`.
-_SYNONYMS: Final[Mapping[str, Synonym]] = {
-    **dict.fromkeys(("dead", "death", "died", "down", "failed"), Synonym("member_blacklisted", "dead")),
-    **dict.fromkeys(("leave", "left"), Synonym("member_blacklisted", "left")),
-    **dict.fromkeys(("banned", "misbehaving"), Synonym("member_blacklisted", "misbehaving")),
-    **dict.fromkeys(("gone", "removed"), Synonym("member_blacklisted")),
-    **dict.fromkeys(("join", "joined"), Synonym("member_added")),
-    **dict.fromkeys(("back", "rejoined"), Synonym("member_forgiven")),
-    "flapping": Synonym("member_unsteady"),
-    "healthy": Synonym("member_well"),
-    "unhealthy": Synonym("member_ill"),
-}
-
-
-def find_synonym(name: str) -> Synonym | None:
-    """Return what the log writes for a name such as `member_dead`, `member-failed` or `MemberLeft`."""
-    return _SYNONYMS.get(re.sub(r"^(?:member|node)[_ -]?", "", name.lower()))
-
-
 def find_shadowed_fields(names: Iterable[str]) -> Iterator[str]:
     """Yield a warning for each name in `log.fields` that is also a field of some event."""
     for name in names:
@@ -75,8 +45,10 @@ def check_event_names(names: Iterable[str]) -> None:
     """Raise ValueError, with a one-line message, if a name in `log.leave_out` is not an event."""
     for name in names:
         if name not in CATALOGUE:
-            synonym = find_synonym(name)
-            close = synonym.event if synonym else find_similar(name, CATALOGUE)
+            from gossip.server.log.event_topics import find_topic
+
+            topic = find_topic(name)
+            close = topic.events.split()[0] if topic else find_similar(name, CATALOGUE)
             hint = did_you_mean(close, f"`{program_command()} events` lists them")
             raise ValueError(f"log.leave_out: there is no event {format_value(name)}; {hint}")
 
