@@ -16,14 +16,9 @@ from gossip.common.config.urls import parse_command_line, parse_url
 from gossip.common.util.formatting import abbreviate, format_value
 from gossip.core.settings import Settings, resolve_checks
 from gossip.core.wire.address import Address, parse_port
-from gossip.core.wire.health_tags import (
-    OTHER_CHECKS,
-    FailingCheck,
-    build_health_failure,
-    find_unmatched_items,
-    parse_health_tags,
-)
+from gossip.core.wire.health_tags import OTHER_CHECKS, FailingCheck, build_health_failure, parse_health_tags
 from gossip.core.wire.record import MAX_TAGS_BYTES, add_metadata, fingerprint_receivers
+from gossip.core.wire.scope import find_unmatched_items
 
 _CHECK_EXPECTED: Final = (
     "expected http://HOST/PATH, https://HOST/PATH, tcp://HOST:PORT, exec:PROGRAM or follow:FILE"

@@ -19,7 +19,7 @@ from gossip.core.text import format_count, printable
 from gossip.core.views.models import MemberView, find_policy
 from gossip.core.views.selection import Query, Service, Tier
 from gossip.core.wire.address import parse_port
-from gossip.core.wire.health_tags import is_tag_in_scope
+from gossip.core.wire.scope import is_tag_in_scope
 
 
 def format_remaining_capacity(

@@ -26,15 +26,10 @@ from gossip.core.settings import LiveSettings, resolve_checks
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.core.wire.entry import Entry
-from gossip.core.wire.health_tags import (
-    FailingCheck,
-    HealthFailure,
-    build_health_failure,
-    mark_final_leave,
-    resolve_scope,
-)
+from gossip.core.wire.health_tags import FailingCheck, HealthFailure, build_health_failure, mark_final_leave
 from gossip.core.wire.messages import StreamHello
 from gossip.core.wire.record import Record, check_tags_size, fingerprint_receivers, merge_tags, sign_record
+from gossip.core.wire.scope import resolve_scope
 from gossip.core.wire.signing import SignatureScheme, is_line_disputed, sign_line, verify_line
 
 _STATE, _TAG, _DRAINED = "node.state", "tags.", "drained"

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
 from gossip.core.text import normalize_text
 from gossip.core.views.check_rules import Check, CheckReport, list_unexcused_checks
 from gossip.core.wire.address import parse_port
-from gossip.core.wire.health_tags import is_tag_in_scope
+from gossip.core.wire.scope import is_tag_in_scope
 
 if TYPE_CHECKING:
     from msgspec import UnsetType

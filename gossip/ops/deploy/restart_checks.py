@@ -18,7 +18,7 @@ from gossip.common.control.client import ControlClient, run_json_command
 from gossip.common.control.rows import read_view
 from gossip.common.control.sockets import SERVICE_SOCKET, SocketError, connect
 from gossip.core.settings import CheckSettings, Settings, resolve_checks
-from gossip.core.wire.health_tags import resolve_scope
+from gossip.core.wire.scope import resolve_scope
 from gossip.ops.deploy import DeployError, layout
 from gossip.ops.deploy.target import InstallTarget
 

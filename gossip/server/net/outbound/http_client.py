@@ -80,11 +80,11 @@ class HttpClient:
         use_proxy: bool = False,
         keep_alive: bool = False,
         awaits_body: bool = False,
-        lookup: Callable[[str, int], list[Any]] = dial.lookup_addresses,
+        lookup: Callable[[str, int], list[Any]] | None = None,
     ) -> None:
         from gossip.server.net.outbound import http_exchange
 
-        self._lookup = lookup
+        self._lookup = lookup or dial.lookup_addresses
         self._exchange = http_exchange.exchange
         self._use_proxy = use_proxy
         self._keep_alive = keep_alive

@@ -276,7 +276,7 @@ def test_a_health_failure_fits_into_a_record_with_any_tags() -> None:
     world = NodeHarness(tags={"a": "x" * (MAX_TAGS_BYTES - 40)})
     world.node.set_health_check_result("web", "a long story " * 10, world.now)
     ill = world.node.local_record.health_failure
-    assert ill is not None and "web fails: a long".startswith(ill.why)
+    assert ill is not None and ill.why.startswith("web fails: a long")
     assert parse_record(world.node.local_record.line).health_failure == ill
 
 

@@ -209,7 +209,7 @@ def test_a_program_that_takes_too_long_ends_with_its_children(node: HookedNode) 
 def test_a_program_may_ignore_its_input_and_print_without_end(node: HookedNode) -> None:
     node.run("query=head -c 1000000 /dev/zero", accept_from=("10.0.0.2",))
     assert node.run("query=head -c 1000000 /dev/zero").answer_query(OWN, "x", "y" * 4000) == bytes(
-        MAX_ANSWER_BYTES
+        MAX_ANSWER_BYTES + 1  # the further byte marks the answer as cut
     )
 
 
