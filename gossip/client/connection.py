@@ -17,7 +17,8 @@ from gossip.common.control.client import (
     InvalidRequestError,
 )
 from gossip.common.control.finder import NodeFinder
-from gossip.common.control.sockets import SocketError, locate_node
+from gossip.common.control.sockets import SocketError
+from gossip.common.control.targets import locate_node
 
 
 class NodeNotListening(NodeGone):

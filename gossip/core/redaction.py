@@ -15,6 +15,7 @@ import re
 from gossip.core.sink_schemes import COLLECTOR_SCHEMES
 from gossip.core.text import printable
 
+SECRET_PREFIX = "gossipd-secret-"  # begins each line of a cluster secret
 _URL = re.compile(  # also matches a password with an unescaped /
     r"""(?<![\w+])([\w+]{1,20}://)"""
     r"""([^\s/?#"']*@|[^\s/?#"':@[]+:[^\s/?#]*@|[^\s/?#"':@[]+:(?!\d+[/?#])[^\s"'@]*@)?"""

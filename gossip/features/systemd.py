@@ -9,16 +9,15 @@
 
 from __future__ import annotations
 
-from collections.abc import MutableMapping
 from time import CLOCK_MONOTONIC, clock_gettime_ns
 
 import gevent
 from gevent import Greenlet, socket
 from gevent.lock import Semaphore
-from msgspec import Struct
 
 from gossip.common.presentation.phrases import format_tombstone_counts
 from gossip.core.text import format_count
+from gossip.features.service_manager import ServiceManager
 from gossip.server.api import Problem, RunningNode
 from gossip.server.log.cause_log import CauseLog
 from gossip.server.log.daemon_events import ServiceManagerUnreachable
@@ -26,35 +25,6 @@ from gossip.server.log.logger import NodeLog
 from gossip.server.problems.own_problems import describe_unreachable_manager
 from gossip.server.problems.readiness import TICK_S, Readiness
 from gossip.server.reload_steps import Participant
-
-_SEND_TIMEOUT_S = 1.0
-_VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
-
-
-class ServiceManager(Struct, frozen=True):
-    """A service manager's notification socket (`@` means abstract) and watchdog timeout, if any."""
-
-    path: str
-    watchdog_s: float | None = None
-
-    def send(self, message: str, sock: socket.socket) -> None:
-        """Send one datagram through `sock`. Raises OSError if it is not accepted within a second."""
-        sock.settimeout(_SEND_TIMEOUT_S)
-        sock.connect("\0" + self.path[1:] if self.path.startswith("@") else self.path)
-        sock.send(message.encode())
-
-
-def pop_service_manager(environment: MutableMapping[str, str], pid: int) -> ServiceManager | None:
-    """Remove the sd_notify variables from `environment`, and return the manager that they describe, or None.
-
-    Removing them keeps child processes from notifying it. A watchdog that is not meant for `pid` is ignored.
-    """
-    path, watchdog_us, watched_pid = (environment.pop(name, "") for name in _VARIABLES)
-    if not path.startswith(("/", "@")):
-        return None
-    has_watchdog = watchdog_us.isascii() and watchdog_us.isdigit() and int(watchdog_us) > 0
-    is_own_watchdog = watched_pid in ("", str(pid))
-    return ServiceManager(path, int(watchdog_us) / 1e6 if has_watchdog and is_own_watchdog else None)
 
 
 class SystemdNotifier:

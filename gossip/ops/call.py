@@ -21,13 +21,10 @@ from threading import Thread
 from types import SimpleNamespace
 from typing import Any
 
-from gossip.common.control.client import (
-    ControlClient,
-    InvalidRequestError,
-    require_subscription,
-)
+from gossip.common.control.client import ControlClient, InvalidRequestError, require_subscription
 from gossip.common.control.progress import progress_note
-from gossip.common.control.sockets import AmbiguousNodeError, SocketError, connect_to_node
+from gossip.common.control.sockets import SocketError
+from gossip.common.control.targets import AmbiguousNodeError, connect_to_node
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.usage.command_names import LIVE_COMMANDS, READ_ONLY_COMMANDS, is_shell_command
 from gossip.common.util.folding import fold_departed

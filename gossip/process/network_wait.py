@@ -14,6 +14,7 @@ from gossip.common.addressing import own_address
 from gossip.common.addressing.listen import Addresses, ListenRule
 from gossip.common.addressing.own_address import Warn
 from gossip.common.util.terminal import print_error
+from gossip.features.service_manager import pop_service_manager
 from gossip.server.log.queued_stream import queue_standard_error
 
 SERVICE_WAIT_S = 60.0  # shorter than systemd's start timeout
@@ -73,8 +74,6 @@ def _wait(message: str, is_over: Callable[[], bool], is_cancelled: Callable[[], 
 
 def _report_status(message: str) -> None:
     """Show `message` in `systemctl status`, if there is a service manager."""
-    from gossip.features.systemd import pop_service_manager  # deferred: `--check-config` does not need it
-
     if manager := pop_service_manager(dict(os.environ), os.getpid()):
         with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
             manager.send(f"STATUS={message}", sock)

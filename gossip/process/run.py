@@ -37,7 +37,6 @@ from gossip.core.events import Event
 from gossip.core.redaction import format_setting
 from gossip.core.settings import Settings, parse_log_levels
 from gossip.core.text import printable
-from gossip.features.shell.local import LocalShell, PromptLogSink
 from gossip.process import wiring
 from gossip.process.address_watch import AddressWatch
 from gossip.process.banner import startup_banner
@@ -61,11 +60,12 @@ from gossip.server.problems.own_problems import describe_exposed_key, describe_o
 from gossip.server.problems.security import find_exposed_keys, find_security_problems, is_open_to_all
 from gossip.server.reload_steps import Participant, SettingsUpdate
 from gossip.server.restore import claim_data_directory
-from gossip.server.snapshot_store import SnapshotStoreError
+from gossip.server.snapshot_file import SnapshotStoreError
 from gossip.server.start_error import StartError, listen_error
 from gossip.server.tls_setup import load_tls
 
 if TYPE_CHECKING:
+    from gossip.features.shell.local import PromptLogSink
     from gossip.features.web.site import WebSite
 
 PrintLine = Callable[[str], None]
@@ -168,7 +168,7 @@ def run_daemons(
     has_terminal = sys.stdin.isatty()  # it may close during start-up
     at_terminal = shell and has_terminal and sys.stdout.isatty()
     shell = shell and not _is_in_background()
-    above_prompt = PromptLogSink() if at_terminal and shell else None
+    above_prompt = _create_prompt_sink() if at_terminal and shell else None
     no_shell = not (shell or at_terminal)
     started: list[Daemon] = []
     with ExitStack() as until_exit, ExitStack() as opened:
@@ -211,6 +211,12 @@ def run_daemons(
                 _print_attach_hint(opened, first, banner(first, settings)[0])
             _run_until_stopped(first, first_log, shell=shell, until_eof=until_eof, is_embedded=is_embedded)
     return max(daemon.exit_status for daemon in daemons)
+
+
+def _create_prompt_sink() -> PromptLogSink:
+    from gossip.features.shell.local import PromptLogSink
+
+    return PromptLogSink()
 
 
 def _open_router(
@@ -272,6 +278,7 @@ def _open_features(
     wiring.open_programs(daemon, settings)
     if http := wiring.open_http(daemon, settings, log, router, open_site):
         settings = with_values(settings, [("http.listen", http.address)])
+    wiring.load_service_reports(daemon, settings)
     wiring.open_dns(daemon, settings, log)
     wiring.open_control_socket(daemon, settings, log, is_required=until_eof)
     wiring.open_systemd_notifier(daemon, log)
@@ -438,7 +445,8 @@ def _run_prompt(
 
     `log` is the sink for log lines that go to this terminal. While none do, sink failures are shown instead.
     """
-    # This import costs 100 ms and 7 MiB, which a node without a terminal avoids.
+    # These imports cost 100 ms and 7 MiB, which a node without a terminal avoids.
+    from gossip.features.shell.local import LocalShell
     from gossip.features.shell.prompt import Prompt
 
     prompt = Prompt(LocalShell(first), settings.shell)

@@ -11,6 +11,8 @@ from contextlib import ExitStack
 
 from msgspec import Struct
 
+from gossip.common.config.errors import ConfigError
+from gossip.common.presentation.phrases import describe_import_error
 from gossip.core.settings import SettingDifference, Settings
 
 
@@ -48,9 +50,12 @@ def run_steps(participants: Sequence[Participant], plan: Callable[[], SettingsUp
         for participant in participants:
             participant.on_request()
             settling.callback(participant.settle)
-        update = plan()
-        for participant in participants:
-            participant.prepare(update.settings)
+        try:
+            update = plan()
+            for participant in participants:
+                participant.prepare(update.settings)
+        except ImportError as error:  # the settings turn on a feature, such as a log file
+            raise ConfigError(describe_import_error(error)) from None
         for participant in participants:
             participant.switch(update)
     return update

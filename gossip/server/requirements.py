@@ -31,8 +31,8 @@ from gossip.core.settings import Settings, resolve_checks
 from gossip.core.text import describe_error, printable
 from gossip.server.log.catalogue import check_event_names
 from gossip.server.net.server import open_datagram_socket, parse_listen_address, try_binding
-from gossip.server.snapshot_store import describe_newer_snapshot, find_snapshot
-from gossip.server.start_error import listen_error
+from gossip.server.snapshot_file import describe_newer_snapshot, find_snapshot
+from gossip.server.start_error import describe_listen_error
 
 _SERVERS = ("node.listen", "http.listen", "dns.listen")  # all of them listen on TCP
 _SHEBANG_MAX_BYTES = 256
@@ -82,7 +82,7 @@ def find_listen_faults(wanted: Settings, running: Settings, unknown_keys: Collec
             if key == "dns.listen":
                 open_datagram_socket(host, port).close()
         except OSError as error:
-            yield listen_error(key, listen, error).problem
+            yield describe_listen_error(key, listen, error)
 
 
 def find_runtime_faults(settings: Settings) -> Iterator[str]:

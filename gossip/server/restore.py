@@ -1,9 +1,6 @@
-"""Claim the data directory at start-up, and load the snapshot.
+"""Claim the data directory at start-up, and read the traits that tell this node from a copy of it.
 
-A node that has moved keeps its data, and uses its key to sign a leave record for its former address
-(PROTOCOL.md, section 3). A copy, such as a cloned disk image, sets the original's files aside and generates a
-key of its own. A node is a copy if `find_copy_evidence` says so, or if the original answers at its address.
-A node with new seeds may also have moved to another cluster (`seed_check.py`).
+The rules of a claim are in `claimant.py`, which a node without a data directory does not import.
 """
 
 from __future__ import annotations
@@ -13,53 +10,20 @@ import os
 import re
 import socket
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack, closing, suppress
-from functools import cache
 from pathlib import Path
-from time import monotonic
 from typing import TYPE_CHECKING, NamedTuple
 
-from msgspec.structs import replace
-
-from gossip.common.addressing.own_address import is_own_ip
-from gossip.common.config.data_dir import FileLock, find_abandoned_spools, set_files_aside
-from gossip.common.config.loader import advertised_address
-from gossip.core.cluster_move import has_new_seeds
 from gossip.core.events import Event
-from gossip.core.origin import Origin, find_copy_evidence
+from gossip.core.origin import Origin
 from gossip.core.settings import NodeSettings, Settings
-from gossip.core.snapshot import Snapshot, snapshot_for_copy
-from gossip.core.text import describe_error
-from gossip.core.wire.address import Address, split_host_port
-from gossip.core.wire.messages import ASK
-from gossip.core.wire.record import parse_record
-from gossip.server.log import daemon_events
-from gossip.server.net.client import connect
-from gossip.server.net.signatures import Ed25519
-from gossip.server.net.source_ip import choose_source_ip, source_ip_for
-from gossip.server.net.tls.errors import TlsError
-from gossip.server.older_formats import CHECK_STATE_SUFFIXES, import_check_state, origin_of, upgrade_snapshot
-from gossip.server.seed_check import check_new_seeds
-from gossip.server.snapshot_store import (
-    DamagedSnapshotError,
-    NewerSnapshotError,
-    SnapshotStore,
-    SnapshotStoreError,
-    find_snapshot,
-)
+from gossip.core.snapshot import Snapshot
 
 if TYPE_CHECKING:
     from gossip.server.net.tls.policy import TlsPolicy
 
 
-_PROBE_TIMEOUT_S = 3.0  # allows for a retransmission if the first packet is lost
-_REPLY_BYTES_MAX = 65_536
 _MACHINE_ID = Path("/etc/machine-id")
 _CONTAINER_FILES = ("/.dockerenv", "/run/.containerenv")  # of Docker and Podman
-
-
-class _SetAsideError(SnapshotStoreError):
-    """A copy cannot move the original's files away, so it might use them."""
 
 
 class Claim(NamedTuple):
@@ -77,164 +41,9 @@ def claim_data_directory(settings: Settings, get_tls: Callable[[], TlsPolicy | N
     """
     if not settings.node.data_dir:
         return Claim(None, ())
-    get_tls = cache(get_tls)
-    with closing(SnapshotStore(settings.node.data_dir, advertised_address(settings))) as store:
-        claim = _Claimant(settings, store, get_tls).claim()
-    if claim.snapshot is None or not has_new_seeds(claim.snapshot, settings):
-        return claim
-    snapshot, events = check_new_seeds(claim.snapshot, settings, get_tls)
-    return Claim(snapshot, [*claim.events, *events])
+    from gossip.server.claimant import claim_snapshot
 
-
-class _Claimant:
-    """One run of `claim_data_directory`, for the node that has locked `store`."""
-
-    def __init__(
-        self, settings: Settings, store: SnapshotStore, get_tls: Callable[[], TlsPolicy | None]
-    ) -> None:
-        self._settings = settings
-        self._store = store
-        self._get_tls = get_tls
-        self._origin = read_origin(settings.node)
-
-    def claim(self) -> Claim:
-        """Find the snapshot that this node may have written, and keep it or set it aside."""
-        found = find_snapshot(self._store.directory, self._store.address)
-        if found == self._store.path:
-            return self._examine(self._store)
-        former = Address.from_file_name(found.stem) if found else None
-        if former is None:
-            return Claim(None, ())
-        try:
-            with closing(SnapshotStore(str(self._store.directory), former)) as other:
-                return self._examine(other)
-        except (_SetAsideError, NewerSnapshotError):
-            raise
-        except SnapshotStoreError as error:  # a running node has locked the file, or it is another user's
-            return Claim(None, [daemon_events.OwnKeyGenerated(former, str(error))])
-
-    def _examine(self, found_in: SnapshotStore) -> Claim:
-        """Decide whether the snapshot in `found_in` is this node's own, and act on the answer."""
-        try:
-            snapshot = found_in.load()
-        except DamagedSnapshotError as error:
-            return Claim(
-                None, [daemon_events.SnapshotDamaged(str(found_in.path), str(error.moved_to), str(error))]
-            )
-        if snapshot is None:
-            return Claim(None, ())
-        snapshot = upgrade_snapshot(snapshot, self._origin.name or origin_of(snapshot).name or "")
-        address = self._store.address
-        has_moved = snapshot.address != address
-        # An earlier start that was interrupted, or the operator, has renamed the file for this node.
-        is_claimed = has_moved and found_in is self._store
-        may_be_copy = has_moved or origin_of(snapshot).machine_id != self._origin.machine_id
-        if may_be_copy and not self._origin.name and (tls := self._get_tls()):
-            self._origin = replace(self._origin, name=tls.binding.name)
-        evidence = find_copy_evidence(snapshot.address, origin_of(snapshot), address, self._origin)
-        if evidence and not is_claimed:
-            reason = f"this node differs from that node in its {' and '.join(evidence)}"
-            return self._start_as_copy(snapshot, found_in, reason)
-        if not has_moved:
-            return Claim(import_check_state(snapshot, self._store.directory), ())
-        key = self._probe(snapshot.address)
-        if key == Ed25519().public_key(snapshot.identity.secret):
-            return self._start_as_copy(snapshot, found_in, "that node answers")
-        if found_in is not self._store:
-            self._store.adopt(found_in)
-        return _claim_after_move(import_check_state(snapshot, self._store.directory), address, key)
-
-    def _start_as_copy(self, original: Snapshot, found_in: SnapshotStore, reason: str) -> Claim:
-        """Set the original's files aside, and start with a new key.
-
-        The files stay if the original is a stopped node of this host that shares the directory.
-        """
-        is_shared = (
-            found_in is not self._store
-            and origin_of(original).directory == self._origin.directory
-            and is_own_ip(found_in.address.host)
-        )
-        try:
-            moved_to = "" if is_shared else str(self._set_aside(found_in))
-        except OSError as error:
-            raise _SetAsideError(
-                f"{found_in.path}: belongs to another node ({reason}), and cannot be set aside "
-                f"({describe_error(error)}); move that node's files away"
-            ) from None
-        snapshot = snapshot_for_copy(original, self._store.address, self._origin, Ed25519().new_secret())
-        with suppress(OSError):  # the running node tries again, and reports a failure
-            self._store.save(snapshot)  # so that the members are not lost if this start fails
-        return Claim(snapshot, [daemon_events.OwnKeyGenerated(original.address, reason, moved_to)])
-
-    def _set_aside(self, original: SnapshotStore) -> Path:
-        """Move the files of `original` to a new subdirectory, and return that directory.
-
-        The snapshot goes last, so that the start after a crash reaches the same decision.
-        """
-        if self._settings.log.spool_dir:
-            _set_spool_aside(Path(self._settings.log.spool_dir).expanduser())
-        spools = find_abandoned_spools(original.directory, self._store.address)
-        beside = map(
-            original.path.with_suffix, (".spool", ".boot", ".dropped", ".tmp", *CHECK_STATE_SUFFIXES)
-        )
-        moved_to = set_files_aside(original.directory, [*spools, *beside, original.path])
-        if original is not self._store:
-            original.path.with_suffix(".lock").unlink(missing_ok=True)
-        return moved_to
-
-    def _probe(self, address: Address) -> bytes | None:
-        """Return the result of `_probe_public_key`, with this node's source IP and TLS policy."""
-        listen_host = split_host_port(self._settings.node.listen)[0].strip("[]")
-        source_ip = choose_source_ip(listen_host, self._store.address)
-        return _probe_public_key(address, source_ip_for(address, source_ip), self._get_tls())
-
-
-def _claim_after_move(snapshot: Snapshot, address: Address, key_at_former: bytes | None) -> Claim:
-    """Return the claim of a node that has moved to `address`, given the result of probing its former one."""
-    former = snapshot.address
-    if key_at_former is None:  # with the former address in the snapshot, the core sends a leave record for it
-        return Claim(snapshot, [daemon_events.AddressChanged(former)])
-    relocated = replace(snapshot, address=address)
-    if key_at_former:
-        return Claim(relocated, [daemon_events.AddressChanged(former)])
-    # That may be the original, and two nodes must never share a key.
-    identity = replace(snapshot.identity, secret=Ed25519().new_secret(), latest_ms=0)
-    reason = "an unidentified node answers at that address; this node keeps the other data"
-    return Claim(replace(relocated, identity=identity), [daemon_events.OwnKeyGenerated(former, reason)])
-
-
-def _set_spool_aside(directory: Path) -> None:
-    """Move the contents of a `log.spool_dir` to a subdirectory, unless a running node uses the spool."""
-    from gossip.server.log.ship.spool import list_spool_files
-
-    if files := list_spool_files(directory):
-        with suppress(BlockingIOError), ExitStack() as locked:
-            locked.callback(FileLock(directory / "lock").release)
-            set_files_aside(directory, files)
-
-
-def _probe_public_key(address: Address, source: str | None, tls: TlsPolicy | None) -> bytes | None:
-    """Return the public key of the node at `address`, b"" if it presents none, or None if it is unreachable.
-
-    The signature of the node's record is not verified.
-    """
-    deadline = monotonic() + _PROBE_TIMEOUT_S
-    reply = b""
-    try:
-        connection = connect(address, ASK, deadline, source, tls)
-    except (TlsError, ConnectionResetError):
-        return b""
-    except OSError:
-        return None
-    with closing(connection), suppress(OSError):
-        while len(reply) < _REPLY_BYTES_MAX and (left_s := deadline - monotonic()) > 0:
-            connection.settimeout(left_s)
-            chunk = connection.recv(_REPLY_BYTES_MAX)
-            if not chunk:
-                break
-            reply += chunk
-    records = map(parse_record, reply.split(b"\n"))
-    return next((record.key for record in records if record is not None and record.address == address), b"")
+    return claim_snapshot(settings, get_tls)
 
 
 def read_origin(node: NodeSettings) -> Origin:

@@ -3,10 +3,6 @@
 The file has two lines: a header with the SHA-256 of the second line, and the snapshot as JSON. Its mode is
 0600, because it contains the node's private key. A save writes a temporary file, syncs it and renames it, so
 a crash at any moment leaves a loadable file. A damaged file is renamed, never overwritten.
-
-A release may add fields to the snapshot, and older releases skip them. Any other change needs a higher
-version in the header. A node refuses to start from such a file, as after a rollback, and leaves it alone:
-without its snapshot, a drained host would return to service and readmit the addresses that were blocked.
 """
 
 from __future__ import annotations
@@ -24,12 +20,7 @@ from gevent import Greenlet
 from gevent.event import Event as Flag
 from gevent.threadpool import ThreadPool
 
-from gossip.common.config.data_dir import (
-    FileLock,
-    find_files_of_former_address,
-    quarantine_file,
-    translate_directory_errors,
-)
+from gossip.common.config.data_dir import FileLock, quarantine_file, translate_directory_errors
 from gossip.common.util.atomic_file import replace_atomically, sync_directory
 from gossip.common.util.disk import DiskHungError
 from gossip.common.util.exhaustion import run_in_thread
@@ -40,24 +31,22 @@ from gossip.server.log import daemon_events
 from gossip.server.log.cause_log import CauseLog
 from gossip.server.log.hang_watch import HangWatch
 from gossip.server.log.logger import NodeLog
+from gossip.server.snapshot_file import (
+    CHUNK_BYTES,
+    FORMAT,
+    SAVE_WAIT_S,
+    VERSION,
+    NewerSnapshotError,
+    SnapshotHeader,
+    SnapshotStoreError,
+    describe_newer_snapshot,
+)
 
-_FORMAT = "gossipd snapshot"
-_VERSION = 2
 # With full tags, a member takes about 1.9 kB, and 0.65 kB more for each hook. So this is enough for the
 # highest `gossip.max_members`, 100,000, with 25 hooks.
 _FILE_MAX_BYTES = 1792 << 20
-_CHUNK_BYTES = 65_536
 _SAVE_DELAY_S = 1.0
 _RETRY_S = 5.0  # after a failed save
-SAVE_WAIT_S = 5.0  # how long a command waits for the disk
-
-
-class SnapshotStoreError(Exception):
-    """The data directory cannot be used. The message is one line for the user."""
-
-
-class NewerSnapshotError(SnapshotStoreError):
-    """A later release wrote the file, in a format that this release cannot read."""
 
 
 class DamagedSnapshotError(Exception):
@@ -66,40 +55,6 @@ class DamagedSnapshotError(Exception):
     def __init__(self, reason: str, moved_to: Path) -> None:
         super().__init__(reason)
         self.moved_to = moved_to
-
-
-class _Header(msgspec.Struct):
-    """The first line of a snapshot file. Every later format must keep `format` and `version`."""
-
-    format: str
-    version: int
-    sha256: object = None
-
-
-def find_snapshot(directory: Path, address: Address) -> Path | None:
-    """Return the file that is most likely the snapshot of the node at `address`, even if it has moved."""
-    own = directory / f"{address.file_name}.json"
-    if own.exists():
-        return own
-    if former := find_files_of_former_address(directory, address, own.suffix):
-        return former[0]
-    # Operator overrides belong to the directory. If it holds a single snapshot, that is this node's, even if
-    # the port has changed too.
-    snapshots = list(directory.glob(f"*{own.suffix}"))
-    return snapshots[0] if len(snapshots) == 1 else None
-
-
-def describe_newer_snapshot(path: Path) -> str:
-    """Return why a node must not start from a file of a later release, or "" for any other file."""
-    with suppress(OSError, ValueError, msgspec.MsgspecError), path.open("rb") as file:
-        header = msgspec.json.decode(file.readline(_CHUNK_BYTES), type=_Header)
-        if header.format == _FORMAT and header.version > _VERSION:
-            return (
-                f"{path} has format version {header.version}, but this release reads only {_VERSION}; "
-                "install the later release that wrote it, or move the file away to start without the node's "
-                "key, drain and blocked addresses"
-            )
-    return ""
 
 
 class SnapshotStore:
@@ -159,7 +114,7 @@ class SnapshotStore:
         """
         self._lock.renew()
         body = msgspec.json.encode(snapshot)
-        header = msgspec.json.encode(_Header(_FORMAT, _VERSION, hashlib.sha256(body).hexdigest()))
+        header = msgspec.json.encode(SnapshotHeader(FORMAT, VERSION, hashlib.sha256(body).hexdigest()))
         temporary = self.path.with_suffix(".tmp")
         temporary.unlink(missing_ok=True)  # another user may hold open a file that a crash left behind
         with replace_atomically(self.path, temporary, 0o600) as file:
@@ -181,13 +136,13 @@ def _read_verified_body(file: BinaryIO) -> bytes:
     """
     if os.fstat(file.fileno()).st_size > _FILE_MAX_BYTES:
         raise ValueError(f"it is larger than {format_size(_FILE_MAX_BYTES)}, which is the limit")
-    head = file.readline(_CHUNK_BYTES)
-    header = msgspec.json.decode(head, type=_Header)
-    if header.format != _FORMAT or header.version != _VERSION:
-        raise ValueError(f"it is {header.format!a} version {header.version}, not {_FORMAT!a} {_VERSION}")
+    head = file.readline(CHUNK_BYTES)
+    header = msgspec.json.decode(head, type=SnapshotHeader)
+    if header.format != FORMAT or header.version != VERSION:
+        raise ValueError(f"it is {header.format!a} version {header.version}, not {FORMAT!a} {VERSION}")
     digest = hashlib.sha256()
     last = b""
-    while chunk := file.read(_CHUNK_BYTES):
+    while chunk := file.read(CHUNK_BYTES):
         digest.update(last)
         last = chunk
     digest.update(last.removesuffix(b"\n"))

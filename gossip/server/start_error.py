@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 from typing import Final
 
-from gossip.common.control import sockets
 from gossip.common.util.program import option_for_setting, program_command
 
 
@@ -25,16 +24,27 @@ _LISTEN_ERRORS: Final = {
 }
 
 
-def listen_error(key: str, address: str, error: OSError) -> StartError:
-    """Return the StartError for failing to listen at `address`, which is the value of the setting `key`."""
+def describe_listen_error(key: str, address: str, error: OSError) -> str:
+    """Return why the node cannot listen at `address`, which is the value of the setting `key`."""
     listen = address if key == "node.listen" else f"{key} = {address}"
     if error.errno not in _LISTEN_ERRORS:
-        return StartError(f"{listen}: cannot listen there ({error.strerror or error})")
-    problem, remedy = _LISTEN_ERRORS[error.errno]
-    name = sockets.local_target_at(address) if error.errno == errno.EADDRINUSE else ""
+        return f"{listen}: cannot listen there ({error.strerror or error})"
+    problem, _ = _LISTEN_ERRORS[error.errno]
+    return f"{listen}: {problem}"
+
+
+def listen_error(key: str, address: str, error: OSError) -> StartError:
+    """Return the StartError with the text of `describe_listen_error` and, if one is known, a remedy."""
+    from gossip.common.control.targets import local_target_at
+
+    problem = describe_listen_error(key, address, error)
+    if error.errno not in _LISTEN_ERRORS:
+        return StartError(problem)
+    _, remedy = _LISTEN_ERRORS[error.errno]
+    name = local_target_at(address) if error.errno == errno.EADDRINUSE else ""
     occupant = (
         f"your node {name}, open its shell with `{program_command()} attach {name}`"
         if name
         else "the process using it"
     )
-    return StartError(f"{listen}: {problem}", f"{remedy.format(occupant)} {option_for_setting(key)}")
+    return StartError(problem, f"{remedy.format(occupant)} {option_for_setting(key)}")

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from gossip.common.control.client import ControlClient
-from gossip.common.control.sockets import connect_to_node
+from gossip.common.control.targets import connect_to_node
 from tests.support.deploy.ssh_site import SshSite, ssh_site
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, HeadlessNode, Process, Spawn, environment, free_ports

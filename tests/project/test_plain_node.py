@@ -25,13 +25,13 @@ MODULES = {
     "gossip.common": "",
     "gossip.common.addressing": ANY_MODULE,
     "gossip.common.config": """
-        checks data_dir errors files hooks hostnames lint lists loader receivers secret_file
+        checks data_dir errors files hooks hostnames lint lists loader receivers
         setting_types shell_operators sinks suggestions urls variables
     """,
     "gossip.common.control": "credentials sockets",
     "gossip.common.presentation": """
-        disagreement_text health_words location_tags member_text outage outage_text phrases problem_text
-        timeline uninformed
+        health_words location_tags member_text outage outage_text phrases problem_text
+        uninformed
     """,
     "gossip.common.usage": "arguments command_names selector subcommands",
     "gossip.common.util": """
@@ -44,36 +44,33 @@ MODULES = {
         legacy liveness merge node origin peers performance_data problem_events rate_limit redaction replies
         settings sink_schemes snapshot states text uptime user_messages
     """,
-    "gossip.core.adversary": ANY_MODULE,
+    "gossip.core.adversary": "controller",
     "gossip.core.detection": ANY_MODULE,
     "gossip.core.dissemination": ANY_MODULE,
     "gossip.core.membership": ANY_MODULE,
     "gossip.core.views": """
-        check_rules convergence disagreement fallback history inspection member_log models node_views
+        check_rules convergence fallback history inspection member_log models node_views
         provenance selection
     """,
     "gossip.core.wire": ANY_MODULE,
-    "gossip.features": "systemd",
+    "gossip.features": "service_manager",
     "gossip.features.alerts": "announcer own_troubles",
-    "gossip.features.shell": "local",
     "gossip.process": """
         address_choice address_watch banner hangup log_reload log_status network_wait parent run wiring
     """,
     "gossip.server": """
-        api check_config daemon drain_file feature_set older_formats overrides reload reload_steps
-        requirements restart_rules restore retire_query seed_check snapshot_store start_error tls_setup
+        api check_config daemon drain_file feature_set overrides reload reload_steps
+        requirements restart_rules restore retire_query snapshot_file start_error tls_setup
     """,
     "gossip.server.commands": """
-        arguments as_json as_text change change_settings completion explain line_completion
-        messaging notices overview pull query_text registry retire selection shell_builtins show
-        status survey tokens trace
+        arguments as_json as_text change change_settings completion messaging notices overview pull
+        query_text registry retire selection selection_words shell_builtins show status tokens trace
     """,
     "gossip.server.control": ANY_MODULE,
     "gossip.server.driver": ANY_MODULE,
     "gossip.server.log": """
         catalogue cause_log daemon_events destinations hang_watch local_format logger loss_record
-        queued_stream repeats rotation
-        router sink_levels worker_thread writer
+        queued_stream repeats router sink_levels worker_thread writer
     """,
     "gossip.server.log.ship": "event_header",
     "gossip.server.net": """

@@ -295,7 +295,7 @@ class _Fleet:
         return self._hosts[-1]
 
     def _claim(self, disk: Disk, host: Host, address: Address) -> Disk:
-        """Return what a host keeps of the data that it finds, as `server/restore.py` decides."""
+        """Return what a host keeps of the data that it finds, as `server/claimant.py` decides."""
         saved = disk.snapshot
         origin = Origin(host.name)
         if find_copy_evidence(saved.address, origin_of(saved), address, origin):

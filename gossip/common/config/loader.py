@@ -26,16 +26,9 @@ from msgspec.structs import replace
 from gossip.common.addressing.listen import Addresses, ListenRule, parse_listen_rule, parse_server_rule
 from gossip.common.config.errors import PROBLEMS_MAX, list_messages
 from gossip.common.config.errors import ConfigError as ConfigError
-from gossip.common.config.files import (
-    ConfigPaths,
-    Warn,
-    as_path_list,
-    is_special_file,
-    list_config_files,
-)
+from gossip.common.config.files import ConfigPaths, Warn, as_path_list, is_special_file, list_config_files
 from gossip.common.config.hooks import split_hooks
 from gossip.common.config.lists import split_at_commas
-from gossip.common.config.secret_file import SECRET_PREFIX
 from gossip.common.config.setting_types import (
     CHECK_KEYS,
     CHECKS_PREFIX,
@@ -67,7 +60,7 @@ from gossip.common.util.text_file import SETTINGS_MAX, UnreadableError
 from gossip.common.util.toml_file import has_overlong_name, read_toml
 from gossip.common.util.typos import did_you_mean, find_similar
 from gossip.core.adversary.controller import find_unmet_requirement
-from gossip.core.redaction import redact_command_or_url
+from gossip.core.redaction import SECRET_PREFIX, redact_command_or_url
 from gossip.core.settings import OPEN_TABLES, AdversarySettings, Settings, as_check_table, is_follow_check
 from gossip.core.text import normalize_text, printable
 from gossip.core.wire.address import DEFAULT_PORT, Address, Networks, try_parse_address

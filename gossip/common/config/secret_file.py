@@ -11,13 +11,14 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
+from gossip.core.redaction import SECRET_PREFIX
+
 PASS_PREFIX: Final = "-----BEGIN "  # a pass (node certificate) is a PEM file
 _HEADER_COMMENT: Final = "# Anybody who has this secret can join the cluster, and let others in."
 ROTATION_UNFINISHED_COMMENT: Final = (
     "# It isn't everywhere yet: `gossipd secret --replace` goes on with that.\n"
 )
 _KEY_BYTES: Final = 32
-SECRET_PREFIX: Final = "gossipd-secret-"
 _LINE: Final = re.compile(SECRET_PREFIX + r"([1-9][0-9]{0,5})-([0-9a-f]{64})", re.ASCII)
 
 

@@ -26,14 +26,13 @@ from gossip.common.config.hooks import parse_hook
 from gossip.common.config.hostnames import to_ascii_hostname
 from gossip.common.config.lists import split_receivers, split_sinks, split_words
 from gossip.common.config.receivers import parse_receiver, redact_receiver
-from gossip.common.config.secret_file import SECRET_PREFIX
 from gossip.common.config.sinks import parse_sink, sink_identity
 from gossip.common.util.formatting import format_choices, format_value
 from gossip.common.util.paths import replace_home_variable
 from gossip.common.util.program import install_extra_command
 from gossip.common.util.typos import did_you_mean
-from gossip.core.adversary.attacks import STRATEGIES
-from gossip.core.redaction import CommandOrUrl, SecretUrls, redact_command_or_url
+from gossip.core.adversary.controller import load_attacks
+from gossip.core.redaction import SECRET_PREFIX, CommandOrUrl, SecretUrls, redact_command_or_url
 from gossip.core.settings import CheckSettings, FailOpen, Range, Reload, Restart, parse_module_level
 from gossip.core.text import is_encodable, normalize_text
 from gossip.core.wire.address import (
@@ -158,7 +157,7 @@ class SettingType(Struct, frozen=True):
     def choices(self) -> tuple[str, ...]:
         """The valid values if they form a closed set; otherwise empty."""
         if self.key in ("adversary.strategy", "attack"):  # the second is a scenario's key
-            return tuple(STRATEGIES)
+            return tuple(load_attacks())
         if get_origin(self.base) is Literal:
             return get_args(self.base)
         if self.base == FailOpen:

@@ -18,7 +18,8 @@ from itertools import count
 from typing import Any
 
 from gossip.common.control.credentials import can_identify_peers, peer_pid, peer_uid
-from gossip.common.control.sockets import LINE_MAX_BYTES, SocketError, claim_reserved_slot, locate_node
+from gossip.common.control.sockets import LINE_MAX_BYTES, SocketError, claim_reserved_slot
+from gossip.common.control.targets import locate_node
 from gossip.core.text import printable
 
 _HELLO_S = 5.0

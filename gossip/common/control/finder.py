@@ -16,7 +16,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from gossip.common.control.client import ClientRefusedError, ControlClient, ControlMessage
-from gossip.common.control.sockets import SocketError, list_sockets
+from gossip.common.control.sockets import SocketError
+from gossip.common.control.targets import list_sockets
 from gossip.core.text import printable
 from gossip.core.wire.address import Address
 

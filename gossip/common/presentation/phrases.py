@@ -56,3 +56,9 @@ def format_tombstone_counts(counts: Mapping[TombstoneStatus, int]) -> str:
     words = {"misbehaving": "blacklisted"}  # `status` counts current members as misbehaving
     present = [status for status in TOMBSTONE_STATUSES if counts.get(status)]
     return ", ".join(f"{counts[status]} {words.get(status, status)}" for status in present)
+
+
+def describe_import_error(error: ImportError) -> str:
+    """Return the message for a module that a running node cannot load on first use, as after an upgrade."""
+    why = f"can't load part of the program: {escape_text(str(error))}"
+    return f"{why}; if its files were replaced, restart this node"

@@ -1,7 +1,7 @@
 """Adversarial mode: make this node a Byzantine member, to test or demonstrate the protocol's defences.
 
 `AdversarialNode` consults `Adversary`, which passes the node's current knowledge to the active strategy. The
-strategies are in `attacks.py`.
+strategies are in `attacks.py`, which an honest node does not import.
 """
 
 from __future__ import annotations
@@ -11,9 +11,9 @@ from functools import partial
 from hashlib import blake2b
 from itertools import islice
 from random import Random
+from typing import TYPE_CHECKING
 
 from gossip.core import events as ev
-from gossip.core.adversary.attacks import STRATEGIES, Attack, AttackContext
 from gossip.core.bounded_dict import evict_oldest
 from gossip.core.effects import Effect, Instant, ListenOnAliases, Output, ReplyStep
 from gossip.core.membership.lifecycle import Membership
@@ -24,6 +24,9 @@ from gossip.core.wire.entry import Entry
 from gossip.core.wire.messages import ASK, encode_ask
 from gossip.core.wire.record import Record, sign_record
 from gossip.core.wire.signing import SignatureScheme
+
+if TYPE_CHECKING:
+    from gossip.core.adversary.attacks import Attack, AttackContext
 
 HARMLESS_STRATEGY = "garbage"  # Pygossip's own attack, which needs no permission
 _MAX_UPDATE_LINES = 64  # per round; each line costs a signature
@@ -49,9 +52,17 @@ def find_unmet_requirement(settings: Settings, strategy: str) -> str | None:
     return None
 
 
+def load_attacks() -> Mapping[str, Attack]:
+    """Return the attacks by the name of their strategy."""
+    from gossip.core.adversary.attacks import STRATEGIES
+
+    return STRATEGIES
+
+
 def list_strategies(settings: AdversarySettings) -> Mapping[str, str]:
     """Return a one-line summary of each strategy by name, the configured strategy first."""
-    return {name: STRATEGIES[name].summary for name in dict.fromkeys([settings.strategy, *STRATEGIES])}
+    attacks = load_attacks()
+    return {name: attacks[name].summary for name in dict.fromkeys([settings.strategy, *attacks])}
 
 
 class Adversary:
@@ -92,7 +103,7 @@ class Adversary:
         Return the event and, if the aliases changed, the effect that rebinds them. Raise ValueError for an
         unknown name. The caller must check `find_unmet_requirement` first.
         """
-        if strategy is not None and strategy not in STRATEGIES:
+        if strategy is not None and strategy not in load_attacks():
             raise ValueError(f"no such strategy: {strategy}")
         if strategy == self.strategy:
             return Output()
@@ -142,7 +153,7 @@ class Adversary:
     def _activate(self, strategy: str | None) -> None:
         """Make `strategy` the active attack, remember the current table and choose aliases."""
         self.strategy = strategy
-        self._attack = STRATEGIES[strategy] if strategy is not None else None
+        self._attack = load_attacks()[strategy] if strategy is not None else None
         table = self._membership.table
         self._initial_entries = (
             table.local_record.entry,
@@ -163,6 +174,8 @@ class Adversary:
 
     def _build_context(self, client_ip: str, request: bytes, now: Instant) -> AttackContext:
         """Collect the node's knowledge for an attack. Member lists are cached per table revision."""
+        from gossip.core.adversary.attacks import AttackContext
+
         table = self._membership.table
         settings = self._settings.current
         if table.changes.revision != self._others_revision:

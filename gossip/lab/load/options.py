@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any, Final
 from gossip.common.config.files import ConfigPaths, as_path_list, list_config_files
 from gossip.common.config.loader import SETTINGS, ConfigError, flatten_tables, load_config
 from gossip.common.config.setting_types import VerbatimFloat, parse_seconds
-from gossip.common.control.sockets import AmbiguousNodeError, SocketError, find_node_address
+from gossip.common.control.sockets import SocketError
+from gossip.common.control.targets import AmbiguousNodeError, find_node_address
 from gossip.common.usage.arguments import CommandLineParser, bounded_int
 from gossip.common.util.cores import count_usable_cores
 from gossip.common.util.text_file import UnreadableError

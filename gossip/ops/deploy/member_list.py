@@ -12,10 +12,11 @@ from pathlib import Path
 from threading import Event
 from typing import Any, Final
 
-from gossip.common.control import credentials, sockets
+from gossip.common.control import credentials, targets
 from gossip.common.control.client import ControlClient
 from gossip.common.control.rows import ClusterView, MemberRow, read_view
-from gossip.common.control.sockets import SERVICE_SOCKET, AmbiguousNodeError, SocketError, connect_to_node
+from gossip.common.control.sockets import SERVICE_SOCKET, SocketError
+from gossip.common.control.targets import AmbiguousNodeError, connect_to_node
 from gossip.common.control.waiting import why_waiting
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.util.terminal import print_error, print_note
@@ -74,7 +75,7 @@ def connect_local_node(selector: str | None, *, may_change: bool) -> socket.sock
     try:
         sock = connect_to_node(selector)
     except SocketError as error:
-        needs_sudo = sockets.may_use_service() and not os.access(SERVICE_SOCKET, os.W_OK)
+        needs_sudo = targets.may_use_service() and not os.access(SERVICE_SOCKET, os.W_OK)
         # sudo would reach the service, which is not the node at another path.
         if needs_sudo and not isinstance(error, AmbiguousNodeError) and not read_socket_path(selector):
             return None

@@ -14,7 +14,8 @@ from threading import RLock
 from typing import Any, NamedTuple
 
 from gossip.common.control.client import ControlClient
-from gossip.common.control.sockets import SocketError, resolve_target
+from gossip.common.control.sockets import SocketError
+from gossip.common.control.targets import resolve_target
 from gossip.core.text import printable
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.bootstrap import REPLY_TIMEOUT_S, RollLock

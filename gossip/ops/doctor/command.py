@@ -36,7 +36,8 @@ from gossip.common.config.loader import (
 from gossip.common.config.sinks import needs_spool
 from gossip.common.control.client import LIVE_STATUSES, ControlClient, InvalidRequestError, run_json_command
 from gossip.common.control.progress import progress_note
-from gossip.common.control.sockets import AmbiguousNodeError, SocketError, connect_to_node
+from gossip.common.control.sockets import SocketError
+from gossip.common.control.targets import AmbiguousNodeError, connect_to_node
 from gossip.common.presentation.phrases import format_duration
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.util.disk import HUNG, DiskHungError, call_disk, limit_disk_waits
@@ -66,11 +67,7 @@ from gossip.ops.doctor.fallback_checks import try_fallback_checks
 from gossip.ops.doctor.findings import Finding, omit_older_losses, report_problem
 from gossip.ops.doctor.neighbour_table import check_neighbour_tables
 from gossip.ops.doctor.proxy_variables import adopt_proxy_variables
-from gossip.ops.doctor.settings_files import (
-    describe_checked_files,
-    report_files,
-    report_unchecked_files,
-)
+from gossip.ops.doctor.settings_files import describe_checked_files, report_files, report_unchecked_files
 from gossip.ops.doctor.stopped import StoppedNode, find_stopped_nodes, find_stopped_unit
 from gossip.ops.settings_sources import PlannedLoader, SettingsSources
 from gossip.server.api import FilesVerdict, Problem

@@ -12,7 +12,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from gossip.common.control import sockets
+from gossip.common.control import sockets, targets
 from gossip.common.control.client import ClientRefusedError, ControlClient
 from gossip.core.wire.address import Address
 from gossip.ops.deploy import layout
@@ -33,11 +33,11 @@ def find_stopped_nodes(target: str | None, *, has_answered: bool) -> Iterator[St
 
     `has_answered` means that the caller has reached a node, so that only stale sockets are of interest.
     """
-    paths = sockets.list_sockets()
+    paths = targets.list_sockets()
     if target is not None:
         paths = []
         with suppress(sockets.SocketError):
-            paths = [sockets.resolve_target(target)]
+            paths = [targets.resolve_target(target)]
     for path in paths:
         if (finding := _examine_socket(path, may_wait=not has_answered)) is not None:
             yield StoppedNode(_name_socket(path), finding)

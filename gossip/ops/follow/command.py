@@ -30,7 +30,8 @@ from gossip.common.control.finder import NodeFinder
 from gossip.common.control.members import find_view_lifetime_s
 from gossip.common.control.progress import progress_note
 from gossip.common.control.rows import ClusterView, read_view
-from gossip.common.control.sockets import AmbiguousNodeError, SocketError
+from gossip.common.control.sockets import SocketError
+from gossip.common.control.targets import AmbiguousNodeError
 from gossip.common.control.waiting import why_waiting
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.usage.selector import parse_selector

@@ -35,6 +35,7 @@ from gossip.server.commands.registry import (
     command,
     register_command,
 )
+from gossip.server.commands.selection_words import find_leading_selection
 from gossip.server.problems.listing import list_drain_warnings
 
 _HOST = re.compile(r"[a-z0-9_.-]*[a-z][a-z0-9_.-]*(:[0-9]+)?", re.ASCII | re.IGNORECASE)
@@ -181,8 +182,6 @@ def _drain(node: NodeApi, args: list[str]) -> CommandResult:
 
     Refuse a reason that begins with a selection, because the user probably meant to drain those hosts.
     """
-    from gossip.server.commands.stray_selection import find_leading_selection
-
     reason = normalize_text(" ".join(args))
     hosts = [*node.members(), *filter_former_members(node.blacklist())]
     if selection := find_leading_selection(reason, hosts):

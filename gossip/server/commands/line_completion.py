@@ -16,23 +16,12 @@ from gossip.server.commands.registry import (
     CommandOption,
     command_in_line,
     parse_line,
-    sorted_commands,
+    suggest_command_names,
 )
 
 _UNQUOTED = ("+", "set")  # commands whose arguments cannot be quoted
 _TAG_OPERATOR = re.compile(r"[^=]+?(!=|==|!$)")
 _PLACEHOLDER = re.compile(r"\[.*?\]|\S+(?: \.\.\.)?")  # in a usage: `[NAME ...]`, `NAME ...` or `NAME`
-
-
-def suggest_command_names() -> list[Suggestion]:
-    """Suggest all commands longer than one character, with a trailing space if an argument should follow."""
-    return [
-        Suggestion(
-            command.name + (" " if command.arity != NONE and not command.is_list else ""), command.summary
-        )
-        for command in sorted_commands()
-        if len(command.name) > 1
-    ]
 
 
 def complete_line(node: NodeApi, text: str) -> list[Suggestion]:
@@ -47,9 +36,12 @@ def complete_line(node: NodeApi, text: str) -> list[Suggestion]:
     words = list(parsed.words)
     is_in_word = bool(words) and parsed.end == len(text) and words != ["+"]
     last = words.pop() if is_in_word else ""
-    suggestions = (
-        _complete_word(node, words, last) if words else _keep_matching(suggest_command_names(), last)
-    )
+    try:
+        suggestions = (
+            _complete_word(node, words, last) if words else _keep_matching(suggest_command_names(), last)
+        )
+    except ImportError:  # the names of the attacks are loaded on first use; running the command reports this
+        return []
     quotes = "" if words and words[0] in _UNQUOTED else "'\""
     quoted = (_quote_suggestion(suggestion, quotes) for suggestion in in_slices(suggestions))
     replaces = len(text) - parsed.last_word_start if is_in_word else 0

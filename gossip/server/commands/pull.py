@@ -8,11 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gossip.common.presentation.disagreement_text import describe_survey
 from gossip.common.presentation.phrases import escape_text
 from gossip.common.util.tables import align_columns
 from gossip.core.text import format_count
-from gossip.core.views.disagreement import find_disagreements
 from gossip.core.views.inspection import (
     DIRECTIVE,
     FORGED,
@@ -31,7 +29,6 @@ from gossip.server.api import NodeApi, TableReadResult
 from gossip.server.commands import as_json, as_text, completion
 from gossip.server.commands.arguments import resolve_node
 from gossip.server.commands.registry import ONE, CommandOption, CommandResult, command
-from gossip.server.commands.survey import survey_members
 
 DEFAULT_LINES_MAX = 200  # lines listed without --all
 _LINE_BYTES_MAX = 128  # bytes displayed per line; a valid entry has at most 64
@@ -187,6 +184,10 @@ def _pull_fields(result: TableReadResult, chosen: Sequence[tuple[int, LineVerdic
 )
 def _disagree(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
     """Run `disagree`: survey the members and show the nodes on whose liveness they differ."""
+    from gossip.common.presentation.disagreement_text import describe_survey
+    from gossip.core.views.disagreement import find_disagreements
+    from gossip.server.commands.survey import survey_members
+
     survey = survey_members(node)
     if not json:
         return CommandResult(tuple(describe_survey(survey)))

@@ -15,7 +15,7 @@ from typing import Any, Literal, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gossip.common.presentation.phrases import escape_text
+from gossip.common.presentation.phrases import describe_import_error
 from gossip.common.usage.arguments import looks_like_option, suggest_option
 from gossip.common.usage.selector import SelectorError
 from gossip.common.usage.subcommands import CLI_SUBCOMMANDS
@@ -25,7 +25,7 @@ from gossip.core.text import normalize_text
 from gossip.core.wire.address import try_parse_address
 from gossip.server.api import NodeApi
 from gossip.server.commands import as_text
-from gossip.server.commands.completion import ArgumentCompleter
+from gossip.server.commands.completion import ArgumentCompleter, Suggestion
 from gossip.server.commands.tokens import (
     Token,
     begins_comment,
@@ -279,8 +279,7 @@ def run_command(node: NodeApi, line: CommandLine, show: Callable[[str], None] | 
     except SelectorError as error:
         return CommandResult((str(error),), ok=False, is_usage_error=True)
     except ImportError as error:  # some modules are imported lazily
-        why = f"can't load part of the program: {escape_text(str(error))}"
-        return CommandResult((f"{why}; if its files were replaced, restart this node",), ok=False)
+        return CommandResult((describe_import_error(error),), ok=False)
 
 
 def parse_line(line: str, *, is_unfinished: bool = False) -> ParsedLine:
@@ -435,6 +434,17 @@ def suggest_command(name: str, others: Iterable[str] = ()) -> str:
 def sorted_commands() -> list[Command]:
     """Return all commands in the order of `help`: by group, with the rare ones last in each."""
     return sorted(REGISTRY.values(), key=lambda spec: (GROUPS.index(spec.group), spec.rare))
+
+
+def suggest_command_names() -> list[Suggestion]:
+    """Suggest all commands longer than one character, with a trailing space if an argument should follow."""
+    return [
+        Suggestion(
+            command.name + (" " if command.arity != NONE and not command.is_list else ""), command.summary
+        )
+        for command in sorted_commands()
+        if len(command.name) > 1
+    ]
 
 
 def split_words(line: CommandLine) -> list[str]:

@@ -9,7 +9,6 @@ from gossip.common.util.tables import align_columns
 from gossip.server.api import NodeApi
 from gossip.server.commands import as_json, as_text
 from gossip.server.commands.completion import Suggestion
-from gossip.server.commands.line_completion import suggest_command_names
 from gossip.server.commands.registry import (
     GROUPS,
     MAYBE_ONE,
@@ -20,6 +19,7 @@ from gossip.server.commands.registry import (
     command,
     find_command,
     sorted_commands,
+    suggest_command_names,
 )
 
 _SHORT = "one character"

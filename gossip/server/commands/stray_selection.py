@@ -1,32 +1,24 @@
 """Notice a selection that was typed as free text, as in `event deploy v42 role=web`.
 
 Such a line acts on other hosts than the user means. The node refuses a drain whose reason begins with a
-selection. Only the prompt refuses the other lines, because a script may well mean the words as text. A word
-counts only if it fits the cluster, so `drain ticket=42` is just a reason.
+selection. Only the prompt refuses the other lines, because a script may well mean the words as text.
 """
 
 from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Final, Protocol
 
-from gossip.common.usage.selector import Host, SelectorError, parse_tag_term, select_named
-from gossip.core.text import normalize_text, printable
+from gossip.common.control.rows import MemberRow
+from gossip.core.text import printable
 from gossip.server.commands.as_text import DATA, StyledLine
 from gossip.server.commands.registry import Command, UsageError, command_in_line, parse_arguments, split_words
-
-if TYPE_CHECKING:  # a plain node does not import the client's rows
-    from gossip.common.control.rows import MemberRow
-
-_ROLL_REASON: Final = "gossipd roll"  # must work even if a host is named gossipd
-
-
-class _Row(Host, Protocol):
-    """A `MemberView` or a `MemberRow`."""
-
-    @property
-    def is_own(self) -> bool: ...
+from gossip.server.commands.selection_words import (
+    find_leading_selection,
+    find_named,
+    looks_like_tag,
+    selects_others,
+)
 
 
 def explain_stray_selection(line: str, fetch_hosts: Callable[[], Sequence[MemberRow]]) -> list[str]:
@@ -52,38 +44,11 @@ def explain_stray_selection(line: str, fetch_hosts: Callable[[], Sequence[Member
     return _explain_missing_option(spec, args, doubtful, options, fetch_hosts())
 
 
-def find_leading_selection(reason: str, hosts: Sequence[_Row]) -> str:
-    """Return the start of a drain's reason if it selects another host than this one, or else "".
-
-    A later name is ordinary text, as in `moving to db-2`. The own name is too: `lb-1 gets a new disk`.
-    """
-    if reason == _ROLL_REASON:
-        return ""
-    for host in hosts:  # a name may contain spaces
-        if host.name and not host.is_own and f"{reason} ".startswith(f"{host.name} "):
-            return host.name
-    words = reason.split()
-    for count, word in enumerate(words, 1):
-        if _looks_like_tag(word, hosts):
-            if _selects_others(word, hosts):
-                return " ".join(words[:count])
-        elif not (named := _find_named(word, hosts) or _find_named(word.partition(".")[0].lower(), hosts)):
-            break
-        elif not any(host.is_own for host in named) or len(named) > 1:
-            return " ".join(words[:count])
-    return reason if reason == "*" else ""
-
-
-def _selects_others(word: str, hosts: Sequence[_Row]) -> bool:
-    """Return whether a word that `_looks_like_tag` means anything but this host alone."""
-    return [host.is_own for host in parse_tag_term(word.partition(",")[0]).select(hosts)] != [True]
-
-
 def _explain_tags_in_reason(
     spec: Command, args: Sequence[str], doubtful: Sequence[str], hosts: Sequence[MemberRow]
 ) -> list[str]:
     """Check a command for this host alone, such as `drain new disk role=db`."""
-    tags = [word for word in doubtful if _looks_like_tag(word, hosts) and _selects_others(word, hosts)]
+    tags = [word for word in doubtful if looks_like_tag(word, hosts) and selects_others(word, hosts)]
     if not tags or find_leading_selection(" ".join(args), hosts):  # the node refuses that, even after `--`
         return []
     return [
@@ -105,16 +70,16 @@ def _explain_missing_option(
     """Check a command that is sent to all members unless `--tag` or `--to` selects some."""
     if len(args) == 1 or args[0].isalpha():  # `event backup` is fine, even if a host has that name
         doubtful = doubtful[1:]
-    tags = [word for word in doubtful if _looks_like_tag(word, hosts)]
+    tags = [word for word in doubtful if looks_like_tag(word, hosts)]
     names = []
     if "--tag" not in options and "--to" not in options:  # in `ask ping db-1 --to web-1`, db-1 is text
-        names = [word for word in doubtful if _find_named(word, hosts)]
+        names = [word for word in doubtful if find_named(word, hosts)]
     if not tags and not names:
         return []
     intended = [word for word in args if word not in (*tags, *names)]
     intended += [*options, *(part for tag in tags for part in ("--tag", tag))]
     advice = "to select hosts, type:"
-    named = [host for word in names for host in _find_named(word, hosts)]
+    named = [host for word in names for host in find_named(word, hosts)]
     if len(named) == 1 and "to" in spec.options_by_name:
         intended += ["--to", names[0] if names[0] == named[0].name else named[0].address]
     elif named:
@@ -127,27 +92,6 @@ def _explain_missing_option(
         "to send it as text, type:",
         _format_command(spec.name, *options, "--", *args),
     ]
-
-
-def _looks_like_tag(word: str, hosts: Sequence[_Row]) -> bool:
-    """Return whether a word is about a tag in use. `role=wbe` is a typo, but a new `version=42` is text."""
-    try:
-        term = parse_tag_term(word.partition(",")[0])  # as in `role=web,zone=a1`
-    except SelectorError:
-        return False
-    if not any(term.key in host.tags for host in hosts):
-        return False
-    return bool(term.select(hosts)) or not any(map(str.isdigit, term.value))
-
-
-def _find_named(word: str, hosts: Sequence[_Row]) -> list[_Row]:
-    """Return the hosts that a word such as `web-1:` or `web-1,web-2` names.
-
-    A number is not a port here, and mere punctuation, such as `***` or `*.*`, is no pattern.
-    """
-    parts = normalize_text(word).rstrip(":;.").split(",")
-    names = [part for part in parts if any(map(str.isalnum, part)) and not part.isdigit()]
-    return [host for name in names for host in select_named(hosts, name)]
 
 
 def _join(words: Sequence[str]) -> str:

@@ -1,12 +1,9 @@
-"""The blocking destinations of a LogWriter: file descriptors, and log files with optional rotation."""
+"""The blocking destinations of a LogWriter: their protocol, and file descriptors. See also `log_file.py`."""
 
 from __future__ import annotations
 
-import errno
 import os
 import select
-import stat
-import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -15,15 +12,6 @@ from typing import Protocol
 from gevent.monkey import get_original
 
 from gossip.common.config.data_dir import is_same_file
-from gossip.core.settings import LogSettings
-from gossip.server.log.rotation import (
-    create_successor,
-    has_other_writer,
-    lock_rotation,
-    names_descriptor,
-    rotate_files,
-)
-from gossip.server.log.ship.event_header import parse_event_header, parse_timestamp_ns
 
 
 class Destination(Protocol):
@@ -45,8 +33,6 @@ class Destination(Protocol):
         """Release the destination's resources."""
 
 
-_NEW_LOG_MODE = 0o640
-_CREATE_ATTEMPTS = 5  # another node may rotate a new file before this node has opened it
 _POLL_MS = 100  # how often a thread that waits for a non-blocking descriptor checks whether to stop
 # gevent's own would start a second hub in the thread. os.write is never patched.
 _native_poll: Callable[[], select.poll] = get_original("select", "poll")
@@ -58,7 +44,7 @@ class DescriptorDestination(Destination):
     def __init__(self, fd: int) -> None:
         self._fd = fd
         self._cut_bytes = 0  # how much of the next line is already written
-        self._separator = _missing_newline(fd, f"/dev/fd/{fd}")
+        self._separator = missing_newline(fd, f"/dev/fd/{fd}")
 
     def put(self, lines: Sequence[bytes], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
         """Write `lines`, continuing the first where an earlier call was cut off."""
@@ -99,143 +85,15 @@ class VerbatimDestination(DescriptorDestination):
         self._separator = b""
 
 
-class LogFile(DescriptorDestination):
-    """A file to append to. With `settings` it rotates by size and age: `log` becomes `log.1`, and so on.
-
-    It follows its path: a file that was deleted or moved is created again with the same permissions, and so
-    is its directory. A named pipe or a device is only reopened, because its reader creates it.
-    """
-
-    def __init__(
-        self,
-        path: str | os.PathLike[str],
-        settings: LogSettings | None = None,
-        now: Callable[[], float] = time.time,
-        may_rotate_shared: Callable[[], bool] = lambda: True,
-    ) -> None:
-        self._path = Path(path).expanduser()
-        self._settings = settings
-        self._now = now
-        self._may_rotate_shared = may_rotate_shared
-        self._fd = -1
-        self._is_stale = False
-        self.is_regular = True
-        self._open()
-        self._directory = self._target.parent
-        self._directory_mode = stat.S_IMODE(self._directory.stat().st_mode)
-
-    def put(self, lines: Sequence[bytes], stopped: Callable[[], bool]) -> tuple[int, OSError | None]:
-        """Write lines to the file that the path names now."""
-        try:
-            self._follow_path()
-        except OSError as error:
-            return 0, error
-        if self._cut_bytes and self.is_regular and not _ends_with(self._path, lines[0][: self._cut_bytes]):
-            self._start_new_line()  # the file was truncated to make room, or another node has written to it
-        return super().put(lines, stopped)
-
-    def reopen(self) -> None:
-        self._is_stale = True
-
-    def _start_new_line(self) -> None:
-        """Make the next line start from its beginning, after any partial line in the file."""
-        self._cut_bytes = 0
-        self._separator = _missing_newline(self._fd, self._path)
-
-    def _follow_path(self) -> None:
-        """Reopen the path if that was requested, or if it no longer names the open file. Raises OSError."""
-        opened = os.fstat(self._fd)
-        is_required = self._is_stale or not opened.st_nlink
-        if not self._is_stale and is_same_file(opened, self._path):
-            return
-        self._is_stale = False  # first, as the file may be moved again meanwhile
-        try:
-            if self.is_regular and not self._path.exists():
-                self._directory.mkdir(self._directory_mode, parents=True, exist_ok=True)
-            self._open()
-        except OSError:
-            if is_required:  # otherwise the moved file serves until its successor can be opened
-                self._is_stale = True
-                raise
-
-    def _open(self) -> None:
-        """Open or create the file, replacing the current descriptor, and find its age. Raises OSError."""
-        fd = self._open_descriptor()
-        os.set_blocking(fd, True)
-        is_other_file = self._fd < 0 or not os.path.sameopenfile(fd, self._fd)
-        if self._fd >= 0:
-            os.close(self._fd)
-        self._fd = fd
-        if is_other_file:
-            self._start_new_line()
-        self.is_regular = stat.S_ISREG(os.fstat(fd).st_mode)
-        self._created_at = self._now()
-        self._target: Path = self._path.resolve()  # the file, not a link to it
-        is_rotatable = self.is_regular and not names_descriptor(self._path)
-        self._limits = self._settings if is_rotatable else None
-        if self._limits is not None:
-            with suppress(OSError), self._path.open("rb") as file:  # so that its age survives a restart
-                self._created_at = (
-                    parse_timestamp_ns(parse_event_header(file.readline(65_536)).ts) / 1e9 or self._created_at
-                )
-
-    def _open_descriptor(self) -> int:
-        """Return a new, non-blocking descriptor for the path. Raises OSError."""
-        # With O_NONBLOCK, a named pipe without a reader is an error instead of a hang.
-        flags = os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC
-        mode = _NEW_LOG_MODE if self._fd < 0 else os.fstat(self._fd).st_mode & 0o777
-        if self._fd >= 0 and self.is_regular and os.path.realpath(self._path) == str(self._target):
-            with suppress(OSError):  # without hard links, the file is created below
-                for _ in range(_CREATE_ATTEMPTS):
-                    with suppress(FileNotFoundError):
-                        return os.open(self._path, flags)
-                    create_successor(self._target, self._fd)
-        try:
-            return os.open(self._path, flags | (os.O_CREAT if self.is_regular else 0), mode)
-        except OSError as error:
-            if error.errno == errno.ENXIO and self._path.is_fifo():
-                raise OSError(errno.ENXIO, "the named pipe has no reader") from None
-            raise
-
-    def _prepare_write(self, size: int) -> None:
-        """Rotate the file if it is too old, or if `size` more bytes would not fit."""
-        if self._limits is None:
-            return
-        now = self._now()
-        written = os.fstat(self._fd).st_size
-        if not written or now < self._created_at:  # the first line, or the clock was set back
-            self._created_at = now
-        is_old = 0 < self._limits.rotate_max_age_s <= now - self._created_at
-        is_full = written > 0 and written + size > self._limits.rotate_max_bytes
-        if (is_old or is_full) and not self._belongs_to_running_node(self._limits):
-            self._rotate(self._limits)
-
-    def _belongs_to_running_node(self, limits: LogSettings) -> bool:
-        """Tell a second copy of a node from a restart loop, whose file no other process would rotate."""
-        if self._may_rotate_shared():
-            return False
-        is_shared = has_other_writer(self._target)
-        if is_shared is None:  # a running node would not let its file grow so far
-            return os.fstat(self._fd).st_size < 2 * limits.rotate_max_bytes
-        return is_shared
-
-    def _rotate(self, limits: LogSettings) -> None:
-        """Continue in a new file. If that fails, the open file grows: events matter more than its size."""
-        with suppress(OSError), lock_rotation(self._fd):
-            if is_same_file(os.fstat(self._fd), self._path):  # or else another node has just rotated it
-                rotate_files(self._path.resolve(), self._fd, limits)
-        self._follow_path()
-
-
-def _missing_newline(fd: int, name: str | Path) -> bytes:
+def missing_newline(fd: int, name: str | Path) -> bytes:
     """Return a newline if the open file ends in a partial line, as after a full disk; otherwise b""."""
     size = os.fstat(fd).st_size  # 0 for a pipe or a terminal
-    if size and is_same_file(os.fstat(fd), name) and not _ends_with(name, b"\n"):
+    if size and is_same_file(os.fstat(fd), name) and not ends_with(name, b"\n"):
         return b"\n"
     return b""
 
 
-def _ends_with(path: str | Path, end: bytes) -> bool:
+def ends_with(path: str | Path, end: bytes) -> bool:
     """Return whether a regular file ends with these bytes. If it cannot be read, assume that it does."""
     with suppress(OSError), open(path, "rb", buffering=0) as file:
         size = os.fstat(file.fileno()).st_size

@@ -30,13 +30,13 @@ from gossip.common.util.terminal import print_error
 from gossip.core.settings import LogSettings, Settings
 from gossip.core.text import describe_error, printable
 from gossip.server.log.daemon_events import ShippingFailed, ShippingResumed
-from gossip.server.log.destinations import LogFile
 from gossip.server.log.local_format import LineFormat, choose_line_format
 from gossip.server.log.loss_record import save_losses, take_losses
 from gossip.server.log.sink_levels import VERBOSE_MARK, is_wanted
 from gossip.server.log.writer import LineSink, LogOpenError, LogWriter
 
 if TYPE_CHECKING:
+    from gossip.server.log.log_file import LogFile
     from gossip.server.log.ship.collectors import Collectors
     from gossip.server.log.ship.shipper import Emit, Shipper, ShipperView
 
@@ -316,6 +316,8 @@ def _open_destination(
     """Return a local sink's file or descriptor, and whether that is a regular file. Raises OSError."""
     if (fd := sink.stream_fd) is not None:
         return os.dup(fd), stat.S_ISREG(os.fstat(fd).st_mode)
+    from gossip.server.log.log_file import LogFile
+
     file = LogFile(sink.target, limits, may_rotate_shared=may_rotate_shared)
     return file, file.is_regular
 

@@ -15,9 +15,10 @@ from msgspec.structs import replace
 from gossip.core.settings import NodeSettings, Settings
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import Binding
-from gossip.server import restore
+from gossip.server import claimant, restore
 from gossip.server.log.daemon_events import AddressChanged
-from gossip.server.snapshot_store import SnapshotStore, SnapshotStoreError
+from gossip.server.snapshot_file import SnapshotStoreError
+from gossip.server.snapshot_store import SnapshotStore
 from tests.support.daemons import RunningDaemon, StartDaemon
 from tests.support.peers import ON_LOOPBACK, free_addresses
 from tests.support.polling import wait_until
@@ -105,7 +106,7 @@ def test_a_copy_is_recognised_without_its_original(
 
 @pytest.mark.parametrize(("certified", "is_own"), [("web-1", True), ("web-2", False)])
 def test_the_name_in_a_pass_counts(start, tmp_path, monkeypatch, certified, is_own):
-    monkeypatch.setattr(restore, "_probe_public_key", lambda *_: None)
+    monkeypatch.setattr(claimant, "_probe_public_key", lambda *_: None)
     image = Image(start, tmp_path)
     nameless = Settings(node=NodeSettings(listen=str(image.elsewhere), data_dir=str(image.copy)))
     claim = restore.claim_data_directory(nameless, lambda: Mock(binding=Binding(certified)))
@@ -143,7 +144,7 @@ def test_a_copy_with_the_same_name_is_recognised_if_the_original_answers(
 def test_a_moved_node_keeps_its_drain_if_another_program_has_its_former_address(
     start: StartDaemon, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("gossip.server.restore._PROBE_TIMEOUT_S", 0.2)
+    monkeypatch.setattr("gossip.server.claimant._PROBE_TIMEOUT_S", 0.2)
     image = Image(start, tmp_path)
     with socket.create_server(tuple(image.address)):
         node = start(image.elsewhere, name="web-1", data_dir=str(image.data))
@@ -176,7 +177,7 @@ def test_a_copy_does_not_start_if_it_cannot_set_the_files_aside(
         raise OSError(28, "No space left on device")
 
     image = Image(start, tmp_path)
-    monkeypatch.setattr("gossip.server.restore.set_files_aside", fail)
+    monkeypatch.setattr("gossip.server.claimant.set_files_aside", fail)
     with pytest.raises(SnapshotStoreError, match=r"belongs to another node .* move that node's files away"):
         start(image.elsewhere, name="web-2", data_dir=str(image.copy))
     assert (image.copy / f"{image.address.file_name}.json").read_bytes() == image.saved

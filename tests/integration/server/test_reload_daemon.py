@@ -13,7 +13,7 @@ import pytest
 from gossip.core import events as ev
 from gossip.core.settings import ControlSettings, LogSettings, Settings
 from gossip.server.log import daemon_events
-from gossip.server.log.destinations import LogFile
+from gossip.server.log.log_file import LogFile
 from gossip.server.log.logger import EventLog
 from gossip.server.log.writer import LogWriter
 from tests.support.control_socket import control_sockets

@@ -20,7 +20,8 @@ from gossip.core.wire.address import Address
 from gossip.server import snapshot_store
 from gossip.server.driver import driver
 from gossip.server.driver.streams import Streams
-from gossip.server.snapshot_store import SnapshotStore, SnapshotStoreError
+from gossip.server.snapshot_file import SnapshotStoreError
+from gossip.server.snapshot_store import SnapshotStore
 from tests.support.daemons import RunningDaemon, StartDaemon
 from tests.support.peers import ON_LOOPBACK, FakePeer, free_addresses
 from tests.support.polling import wait_until

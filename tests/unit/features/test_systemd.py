@@ -19,7 +19,8 @@ from gevent import socket
 from gossip.common.config.errors import ConfigError
 from gossip.core.settings import LiveSettings, NodeSettings, Settings
 from gossip.core.wire.address import Address
-from gossip.features.systemd import ServiceManager, SystemdNotifier, pop_service_manager
+from gossip.features.service_manager import ServiceManager, pop_service_manager
+from gossip.features.systemd import SystemdNotifier
 from gossip.server.feature_set import Feature
 from gossip.server.log.daemon_events import ServiceManagerUnreachable
 from gossip.server.problems.readiness import Readiness

@@ -30,7 +30,8 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.record import sign_record
 from gossip.server.net.signatures import Ed25519
-from gossip.server.snapshot_store import DamagedSnapshotError, SnapshotStore, SnapshotStoreError
+from gossip.server.snapshot_file import SnapshotStoreError
+from gossip.server.snapshot_store import DamagedSnapshotError, SnapshotStore
 from tests.support import launch
 from tests.support.peers import no_descriptor_leak
 from tests.support.processes import ROOT

@@ -19,8 +19,9 @@ from typing import Final
 
 from msgspec import DecodeError, msgpack
 
-from gossip.common.config.secret_file import PASS_PREFIX, SECRET_PREFIX
+from gossip.common.config.secret_file import PASS_PREFIX
 from gossip.common.util.program import ROOT
+from gossip.core.redaction import SECRET_PREFIX
 from gossip.core.text import describe_error, printable
 from gossip.server.net.tls.certificates import Pass
 

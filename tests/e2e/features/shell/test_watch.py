@@ -180,7 +180,7 @@ class _SlowNode(FakeNodeApi):
 
 def test_unresponsive_node_does_not_block_the_shell(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(sockets, "_CONNECT_S", 0.01)  # does not limit how long a response may take
+    monkeypatch.setattr(sockets, "CONNECT_S", 0.01)  # does not limit how long a response may take
     fake_node = _SlowNode()
     with control_sockets(Path("c.sock")) as serve:
         served = serve(fake_node)

@@ -16,7 +16,7 @@ def host(tmp_path, tmp_path_factory, monkeypatch):
     directory = tmp_path_factory.mktemp("s")
     directory.chmod(0o700)
     monkeypatch.delenv(sockets.SOCKET_DIR_VARIABLE)
-    monkeypatch.setattr(sockets, "_socket_directories", lambda: [directory])
+    monkeypatch.setattr(sockets, "socket_directories", lambda: [directory])
     monkeypatch.setattr(sockets, "SERVICE_SOCKET", tmp_path / "run" / "control.sock")
     for name in ("UNIT_FILE", "ENABLE_LINK", "SETTINGS_FILE", "DATA_DIR"):
         monkeypatch.setattr(layout, name, str(tmp_path / name))

@@ -16,8 +16,9 @@ from pathlib import Path
 import pytest
 from gevent import Timeout, socket
 
-from gossip.common.control import client, sockets
-from gossip.common.control.sockets import AmbiguousNodeError, SocketError, connect_to_node, listen_at
+from gossip.common.control import client, sockets, targets
+from gossip.common.control.sockets import SocketError, listen_at
+from gossip.common.control.targets import AmbiguousNodeError, connect_to_node
 from gossip.core.wire.address import Address
 from gossip.ops.deploy import bootstrap
 from gossip.ops.deploy.inventory import inventory
@@ -74,14 +75,14 @@ def test_hung_listener_neither_blocks_a_start_nor_causes_busy_waiting(socket_pat
                 caller.setblocking(False)
                 caller.connect(str(socket_path))
         with (
-            Timeout(sockets._CONNECT_S / 2),
+            Timeout(sockets.CONNECT_S / 2),
             pytest.raises(SocketError, match="another process is listening"),
         ):
             listen_at(socket_path, is_default=False)
         began = time.process_time()
         with pytest.raises(SocketError, match=r"c\.sock: can't be reached \(timed out\)"):
             connect_to_node(str(socket_path))
-        assert time.process_time() - began < sockets._CONNECT_S / 4
+        assert time.process_time() - began < sockets.CONNECT_S / 4
 
 
 def test_file_that_is_not_a_socket_is_left_alone(socket_path: Path) -> None:
@@ -153,7 +154,7 @@ def test_a_socket_directory_hides_all_other_nodes_and_the_service(runtime, monke
 
         monkeypatch.setenv("XDG_RUNTIME_DIR", str(runtime / "run"))
         monkeypatch.setenv("GOSSIPD_SOCKET_DIR", str(runtime / "isolated"))
-        monkeypatch.setattr(sockets, "_read_hello", pytest.fail)
+        monkeypatch.setattr(targets, "_read_hello", pytest.fail)
         for choice in (None, "127.0.0.1:5001", "127.0.0.1:5002", "5001", "web-1"):
             with pytest.raises(SocketError, match=r"no running node|no node is listening there"):
                 connect_to_node(choice)
@@ -179,7 +180,7 @@ def test_ambiguous_nodes_are_listed_as_typable_targets(
     def hello(path: Path, within_s: float = 0.0) -> dict[str, object]:
         return {"name": names[int(path.stem[-1]) - 1]} if path != sockets.SERVICE_SOCKET else {}
 
-    monkeypatch.setattr(sockets, "_read_hello", hello)
+    monkeypatch.setattr(targets, "_read_hello", hello)
     with closing(_listen("127.0.0.1:5001")), closing(_listen("127.0.0.1:5002")):
         with pytest.raises(AmbiguousNodeError, match=f"--socket: {re.escape(listed)}$"):
             connect_to_node(None)
@@ -189,7 +190,7 @@ def test_ambiguous_nodes_are_listed_as_typable_targets(
 
 
 def test_hung_node_is_reported_as_unresponsive(runtime: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sockets, "_CONNECT_S", 0.05)
+    monkeypatch.setattr(sockets, "CONNECT_S", 0.05)
     monkeypatch.setattr(client, "_HELLO_S", 0.05)
     with closing(_listen("127.0.0.1:5001")):
         with pytest.raises(SocketError, match=r"is named web-1; 127\.0\.0\.1:5001 is not responding$"):

@@ -197,7 +197,7 @@ def test_an_attached_shell_traces_until_it_is_interrupted(serve: ControlFactory)
 def test_quiet_trace_outlasts_the_connect_timeout(
     serve: ControlFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(sockets, "_CONNECT_S", 0.02)
+    monkeypatch.setattr(sockets, "CONNECT_S", 0.02)
     shell = serve().connect_shell()
     gevent.sleep(0.1)  # the silence
     assert shell.run("state").ok

@@ -15,7 +15,7 @@ import pytest
 from gossip.core.events import SettingChanged
 from gossip.core.settings import LogSettings
 from gossip.features.shell.local import PromptLogSink
-from gossip.server.log.destinations import LogFile
+from gossip.server.log.log_file import LogFile
 from gossip.server.log.logger import EventLog
 from gossip.server.log.router import LogOpenError, open_log_router
 from gossip.server.log.writer import LogWriter

@@ -34,7 +34,7 @@ from gossip.server.log.daemon_events import (
     ListenerExhausted,
     NodeStopped,
 )
-from gossip.server.log.destinations import LogFile
+from gossip.server.log.log_file import LogFile
 from gossip.server.log.logger import EventLog, create_event_log, format_timestamp
 from gossip.server.log.writer import LogWriter
 from tests.support.log.recording_sink import RecordingSink

@@ -17,7 +17,7 @@ import pytest
 from gossip.common.config.loader import load_config
 from gossip.common.config.reference import REFERENCE_FILE
 from gossip.core.settings import LogSettings
-from gossip.server.log.destinations import LogFile
+from gossip.server.log.log_file import LogFile
 from tests.unit.server.log.test_destinations import Clock, never
 
 SMALL = LogSettings(rotate_max_bytes=4096)

@@ -18,7 +18,8 @@ import gevent
 import pytest
 
 from gossip.server.log.daemon_events import SnapshotDamaged
-from gossip.server.log.destinations import DescriptorDestination, Destination, LogFile
+from gossip.server.log.destinations import DescriptorDestination, Destination
+from gossip.server.log.log_file import LogFile
 from gossip.server.log.logger import EventLog
 from gossip.server.log.router import LogOpenError, LogRouter, open_log_router
 from gossip.server.log.worker_thread import WorkerThread
