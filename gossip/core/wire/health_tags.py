@@ -191,7 +191,7 @@ def build_health_failure(
 
 
 def mark_final_leave(failure: HealthFailure | None, now: int) -> HealthFailure | None:
-    """Return the health for a final leave record. It is a drain, because no version awaits a drained host."""
+    """Return the health for a final leave record. It is a drain, because no peer awaits a drained host."""
     mark = FailingCheck("", now, FINAL_LEAVE)
     if failure is None:
         return build_health_failure((), mark)

@@ -1,6 +1,6 @@
 """Survey which nodes the members consider alive, for `disagree` and the web UI.
 
-Nodes of every version serve their table to any client, so the survey needs no protocol support.
+Every node, Pygossip included, serves its table to any client, so the survey needs no protocol support.
 """
 
 from __future__ import annotations

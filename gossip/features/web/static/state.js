@@ -35,7 +35,7 @@ export function healthOf({ drained, failing, more_failing: more, starting, affec
   const checks = Object.keys(failing ?? {});
   if (more > 0 || checks.some((name) => affects?.[name]?.length !== 0)) return "unhealthy";
   if (Object.keys(starting ?? {}).length > 0) return "starting";
-  return checks.length > 0 ? "ok" : "unhealthy"; // only advisory checks fail, or an older node gave no details
+  return checks.length > 0 ? "ok" : "unhealthy"; // only advisory checks fail, or the line has no details
 }
 
 /** Judge the removal of a node that has a log. A lie justifies a ban, but only silence justifies a death. */
