@@ -17,7 +17,6 @@ from gevent.lock import Semaphore
 
 from gossip.common.presentation.phrases import format_tombstone_counts
 from gossip.core.text import format_count
-from gossip.features.service_manager import ServiceManager
 from gossip.server.api import Problem, RunningNode
 from gossip.server.log.cause_log import CauseLog
 from gossip.server.log.daemon_events import ServiceManagerUnreachable
@@ -25,6 +24,7 @@ from gossip.server.log.logger import NodeLog
 from gossip.server.problems.own_problems import describe_unreachable_manager
 from gossip.server.problems.readiness import TICK_S, Readiness
 from gossip.server.reload_steps import Participant
+from gossip.server.service_manager import ServiceManager
 
 
 class SystemdNotifier:

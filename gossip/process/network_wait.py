@@ -14,8 +14,8 @@ from gossip.common.addressing import own_address
 from gossip.common.addressing.listen import Addresses, ListenRule
 from gossip.common.addressing.own_address import Warn
 from gossip.common.util.terminal import print_error
-from gossip.features.service_manager import pop_service_manager
 from gossip.server.log.queued_stream import queue_standard_error
+from gossip.server.service_manager import pop_service_manager
 
 SERVICE_WAIT_S = 60.0  # shorter than systemd's start timeout
 _POLL_S = 0.5

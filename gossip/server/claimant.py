@@ -21,7 +21,7 @@ from gossip.common.addressing.own_address import is_own_ip
 from gossip.common.config.data_dir import FileLock, find_abandoned_spools, set_files_aside
 from gossip.common.config.loader import advertised_address
 from gossip.core.cluster_move import has_new_seeds
-from gossip.core.origin import find_copy_evidence
+from gossip.core.origin import Origin, find_copy_evidence
 from gossip.core.settings import Settings
 from gossip.core.snapshot import Snapshot, snapshot_for_copy
 from gossip.core.text import describe_error
@@ -34,9 +34,8 @@ from gossip.server.net.signatures import Ed25519
 from gossip.server.net.source_ip import choose_source_ip, source_ip_for
 from gossip.server.net.tls.errors import TlsError
 from gossip.server.older_formats import CHECK_STATE_SUFFIXES, import_check_state, origin_of, upgrade_snapshot
-from gossip.server.restore import Claim, read_origin
 from gossip.server.seed_check import check_new_seeds
-from gossip.server.snapshot_file import NewerSnapshotError, SnapshotStoreError, find_snapshot
+from gossip.server.snapshot_file import Claim, NewerSnapshotError, SnapshotStoreError, find_snapshot
 from gossip.server.snapshot_store import DamagedSnapshotError, SnapshotStore
 
 if TYPE_CHECKING:
@@ -50,11 +49,11 @@ class _SetAsideError(SnapshotStoreError):
     """A copy cannot move the original's files away, so it might use them."""
 
 
-def claim_snapshot(settings: Settings, get_tls: Callable[[], TlsPolicy | None]) -> Claim:
+def claim_snapshot(settings: Settings, origin: Origin, get_tls: Callable[[], TlsPolicy | None]) -> Claim:
     """Do the work of `claim_data_directory` for a node that has a `node.data_dir`."""
     get_tls = cache(get_tls)
     with closing(SnapshotStore(settings.node.data_dir, advertised_address(settings))) as store:
-        claim = _Claimant(settings, store, get_tls).claim()
+        claim = _Claimant(settings, origin, store, get_tls).claim()
     if claim.snapshot is None or not has_new_seeds(claim.snapshot, settings):
         return claim
     snapshot, events = check_new_seeds(claim.snapshot, settings, get_tls)
@@ -65,12 +64,16 @@ class _Claimant:
     """One run of `claim_snapshot`, for the node that has locked `store`."""
 
     def __init__(
-        self, settings: Settings, store: SnapshotStore, get_tls: Callable[[], TlsPolicy | None]
+        self,
+        settings: Settings,
+        origin: Origin,
+        store: SnapshotStore,
+        get_tls: Callable[[], TlsPolicy | None],
     ) -> None:
         self._settings = settings
         self._store = store
         self._get_tls = get_tls
-        self._origin = read_origin(settings.node)
+        self._origin = origin
 
     def claim(self) -> Claim:
         """Find the snapshot that this node may have written, and keep it or set it aside."""

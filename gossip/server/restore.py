@@ -9,14 +9,13 @@ import hashlib
 import os
 import re
 import socket
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
-from gossip.core.events import Event
 from gossip.core.origin import Origin
 from gossip.core.settings import NodeSettings, Settings
-from gossip.core.snapshot import Snapshot
+from gossip.server.snapshot_file import Claim
 
 if TYPE_CHECKING:
     from gossip.server.net.tls.policy import TlsPolicy
@@ -24,13 +23,6 @@ if TYPE_CHECKING:
 
 _MACHINE_ID = Path("/etc/machine-id")
 _CONTAINER_FILES = ("/.dockerenv", "/run/.containerenv")  # of Docker and Podman
-
-
-class Claim(NamedTuple):
-    """The snapshot to start from, which may have a former address, and the events to log about it."""
-
-    snapshot: Snapshot | None
-    events: Sequence[Event]
 
 
 def claim_data_directory(settings: Settings, get_tls: Callable[[], TlsPolicy | None]) -> Claim:
@@ -43,7 +35,7 @@ def claim_data_directory(settings: Settings, get_tls: Callable[[], TlsPolicy | N
         return Claim(None, ())
     from gossip.server.claimant import claim_snapshot
 
-    return claim_snapshot(settings, get_tls)
+    return claim_snapshot(settings, read_origin(settings.node), get_tls)
 
 
 def read_origin(node: NodeSettings) -> Origin:

@@ -1,4 +1,4 @@
-"""Find a snapshot file and check its format version, without loading it as `snapshot_store.py` does.
+"""What every node knows of the snapshot file: its name, header and errors. `snapshot_store.py` loads it.
 
 A release may add fields to the snapshot, and older releases skip them. Any other change needs a higher
 version in the header. A node refuses to start from such a file, as after a rollback, and leaves it alone:
@@ -7,12 +7,16 @@ without its snapshot, a drained host would return to service and readmit the add
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
 from gossip.common.config.data_dir import find_files_of_former_address
+from gossip.core.events import Event
+from gossip.core.snapshot import Snapshot
 from gossip.core.wire.address import Address
 
 FORMAT = "gossipd snapshot"
@@ -27,6 +31,13 @@ class SnapshotStoreError(Exception):
 
 class NewerSnapshotError(SnapshotStoreError):
     """A later release wrote the file, in a format that this release cannot read."""
+
+
+class Claim(NamedTuple):
+    """The snapshot to start from, which may have a former address, and the events to log about it."""
+
+    snapshot: Snapshot | None
+    events: Sequence[Event]
 
 
 class SnapshotHeader(msgspec.Struct):

@@ -53,14 +53,14 @@ MODULES = {
         provenance selection
     """,
     "gossip.core.wire": ANY_MODULE,
-    "gossip.features": "service_manager",
+    "gossip.features": "",
     "gossip.features.alerts": "announcer own_troubles",
     "gossip.process": """
         address_choice address_watch banner hangup log_reload log_status network_wait parent run wiring
     """,
     "gossip.server": """
         api check_config daemon drain_file feature_set overrides reload reload_steps
-        requirements restart_rules restore retire_query snapshot_file start_error tls_setup
+        requirements restart_rules restore retire_query service_manager snapshot_file start_error tls_setup
     """,
     "gossip.server.commands": """
         arguments as_json as_text change change_settings completion messaging notices overview pull

@@ -19,12 +19,12 @@ from gevent import socket
 from gossip.common.config.errors import ConfigError
 from gossip.core.settings import LiveSettings, NodeSettings, Settings
 from gossip.core.wire.address import Address
-from gossip.features.service_manager import ServiceManager, pop_service_manager
 from gossip.features.systemd import SystemdNotifier
 from gossip.server.feature_set import Feature
 from gossip.server.log.daemon_events import ServiceManagerUnreachable
 from gossip.server.problems.readiness import Readiness
 from gossip.server.reload_steps import Participant
+from gossip.server.service_manager import ServiceManager, pop_service_manager
 from tests.support.daemons import StartDaemon
 from tests.support.polling import wait_until
 from tests.support.processes import DEADLINE_S, HOST, HeadlessNode, free_ports, settings, starting

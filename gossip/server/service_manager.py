@@ -1,4 +1,4 @@
-"""Find the service manager that the environment names. `systemd.py` reports a node's state to it."""
+"""Find the service manager that the environment names. `features/systemd.py` reports to it."""
 
 from __future__ import annotations
 
