@@ -896,10 +896,12 @@ def _suggestion(key: str) -> str:
     if section in OPEN_TABLES:
         return f"expected the name of a {section[:-1]}, such as {_OPEN_TABLE_EXAMPLES[section]}"
     own = find_similar(name, _SECTIONS, cutoff=0.85 if section else 0.6)
-    if own and not (find_keys_named(name) or name in SYNONYMS):
+    suggestion = suggest_keys(key, SETTINGS)
+    is_typo = name != own and suggestion.startswith(f"{section}.")  # `node.listne` does not mean [listener]
+    if own and not (is_typo or find_keys_named(name) or name in SYNONYMS):
         such = f", with names such as {_OPEN_TABLE_EXAMPLES[own]}" if own in OPEN_TABLES else ""
         return f"expected a section of its own, [{own}]{such}" if section else did_you_mean(f"[{own}]")
-    if hint := did_you_mean(suggest_keys(key, SETTINGS)):
-        return hint
+    if suggestion:
+        return did_you_mean(suggestion)
     names = [known.partition(".")[2] for known in SETTINGS if known.startswith(f"{section}.")]
     return f"expected one of {', '.join(names or _SECTIONS)}"

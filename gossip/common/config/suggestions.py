@@ -38,10 +38,21 @@ def suggest_keys(typed: str, keys: Collection[str]) -> str:
     synonym = SYNONYMS.get(name) or SYNONYMS.get(stem)
     if synonym not in own and own and section not in _MAIN_SECTIONS:
         synonym = None  # `log.host` is no address to listen on
-    similar = find_similar(name, own, cutoff=0.75) or find_similar(name, names.values(), cutoff=0.8)
+    similar = _find_in_section(name, own) or find_similar(name, names.values(), cutoff=0.8)
     for wanted in (name, synonym, stem, similar):
         if wanted in own:
             return own[wanted]
         if found := [key for key in keys if wanted in (names[key], key.replace(".", "_"))]:
             return " or ".join([key for key in found if key.startswith("node.")] or found)
     return ""
+
+
+def _find_in_section(name: str, names: Collection[str]) -> str:
+    """Return the one of a section's `names` that `name` resembles, extends or abbreviates, or ""."""
+    swapped = [each for each in names if sorted(each) == sorted(name)]  # `kye` is too short to be similar
+    related = [each for each in names if name.startswith(each) or f"_{name}_" in f"_{each}_"]
+    return (
+        find_similar(name, swapped, cutoff=0.6)
+        or find_similar(name, names, cutoff=0.75)
+        or find_similar(name, related, cutoff=0)
+    )

@@ -29,6 +29,16 @@ from gossip.common.config.suggestions import suggest_keys
         ("tls.cacert", "tls.ca"),
         ("tls.ca_file", "tls.ca"),
         ("tls.key_file", "tls.key"),
+        ("tls.cafile", "tls.ca"),
+        ("tls.certfile", "tls.cert"),
+        ("tls.keyfile", "tls.key"),
+        ("tls.kye", "tls.key"),
+        ("hooks.accept", "hooks.accept_from"),
+        ("node.data", "node.data_dir"),
+        ("node.dir", "node.data_dir"),
+        ("log.filename", "log.file"),
+        ("gossip.allow_list", "gossip.allow"),
+        ("node.listne", "node.listen"),
     ],
 )
 def test_the_loader_and_the_reference_give_the_same_hint(typed, meant):
