@@ -272,13 +272,16 @@ def run_node(args: argparse.Namespace) -> int:
 def _select_service_settings(args: argparse.Namespace) -> None:
     """Point a bare `--check-config` at the installed service, unless the user has edited the default file.
 
-    An operator runs it before `systemctl restart`, and an "OK" for the defaults would pass any typo.
+    An operator runs it before `systemctl restart`, and an "OK" for the defaults would pass any typo. A user
+    with fewer rights than the service would see faults that the service does not have, such as an unwritable
+    data directory. That user gets the report on the defaults, which says what to run as root.
     """
     from gossip.common.config.loader import is_default_file_edited
     from gossip.ops.deploy import layout
-    from gossip.ops.settings_sources import has_service_file
 
-    if has_service_file() and not is_default_file_edited():
+    directory = layout.DATA_DIR if os.path.exists(layout.DATA_DIR) else os.path.dirname(layout.DATA_DIR)
+    has_rights = os.access(layout.SETTINGS_FILE, os.R_OK) and os.access(directory, os.W_OK)
+    if has_rights and not is_default_file_edited():
         args.config = [layout.SETTINGS_FILE]
         args.reads_default_file = False
         args.set = [f"node.data_dir={layout.DATA_DIR}"]  # as in the unit; a collector's spool needs it

@@ -328,3 +328,14 @@ def test_without_arguments_the_file_of_the_service_is_checked(
     service_file.write_text('log.sinks = ["tcp://127.0.0.1:5170"]')  # needs the unit's data directory
     status, out, _ = run([], capsys)
     assert status == 0 and f"settings from {service_file}\n" in out
+
+
+@pytest.mark.parametrize("denied", ["SETTINGS_FILE", "DATA_DIR"])
+def test_a_user_without_the_rights_of_the_service_is_told_to_run_as_root(
+    denied: str, service_file: Path, tmp_path: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(layout, "DATA_DIR", str(tmp_path))
+    service_file.write_text('node.name = "web-1"')
+    monkeypatch.setattr("os.access", lambda path, *_, **__: str(path) != getattr(layout, denied))
+    status, out, err = run([], capsys)
+    assert (status, err) == (0, "") and "for the installed service, run as root" in out
