@@ -147,7 +147,8 @@ class ConfigReloader:
         setting = find_setting_type(key)
         if setting is None or not setting.needs:
             return ""
-        value = format_setting(get_setting_value(self.current, key))
+        override = self.list_overrides().get(key)
+        value = format_setting(get_setting_value(self.current, key) if override is None else override.value)
         if setting.restart and (command := setting.restart.instead):
             return f"{key} needs a restart; it is {value} ({command} applies the change immediately)"
         return f"{key} needs a {setting.needs}: write it to the settings first; it is {value}"

@@ -148,6 +148,10 @@ def _show_settings(node: NodeApi, name: str, changed: bool, json: bool) -> Comma
     overrides = node.config.list_overrides()
     in_effect = with_values(node.config.current, [(key, each.value) for key, each in overrides.items()])
     views = list_settings(in_effect, name)
+    removed = {key for key, each in overrides.items() if each.value == ""}  # by `tags KEY=`
+    views += [
+        row._replace(value="") for row in list_settings(node.config.current, name) if row.type.key in removed
+    ]
     how_to_add = _HOW_TO_ADD.get(name.partition(".")[0], "")
     if not views and not how_to_add:
         raise _unknown_setting_error(node, name)

@@ -58,3 +58,10 @@ def test_a_change_names_the_tags_that_no_longer_fit(spawn: Spawn) -> None:
     node = spawn(Node, free_ports(1)[0])
     node.ask(f"tags note={'x' * 300}")
     assert "warning: tags.note: undid the shell's change" in node.ask(f"set tags.more {'y' * 300}")[-1]
+
+
+def test_a_removed_tag_and_a_refusal_show_the_value_in_effect(spawn: Spawn) -> None:
+    node = spawn(Node, free_ports(1)[0], "--tag", "zone=a")
+    node.ask("tags zone=\nstate 5")
+    assert show(node, "tags.zone") == show(node, "tags") == ("", "the command tags, overrules a from --tag")
+    assert "it is 5 " in node.ask("set node.state 3")[0]
