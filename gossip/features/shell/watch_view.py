@@ -136,10 +136,15 @@ def _format_key(row: MemberView) -> str:
     return str(row.host_id) if row.displaced else row.address
 
 
+def _format_searched_text(row: MemberView) -> str:
+    tags = (f"{name}={value}" for name, value in row.tags.items())
+    return " ".join([row.address, row.name or "", *tags, _health_text(row, is_long=False)])
+
+
 def filter_and_sort_rows(overview: NodeOverview, view: WatchState) -> list[MemberView]:
     """Return the rows that match the view's filter, in its sort order, with unknown values last.
 
-    The filter `=7` selects a state digit. Any other is a selection, as in `members`.
+    The filter `=7` selects a state digit. Any other is a selection, as in `members`, or else a text search.
     """
     rows = [*overview.rows, *overview.displaced]
     wanted = view.filter.strip()
@@ -147,7 +152,8 @@ def filter_and_sort_rows(overview: NodeOverview, view: WatchState) -> list[Membe
         rows = [row for row in rows if str(row.state) == wanted[1:] or wanted == "="]
     elif wanted:
         try:
-            rows = select_members(rows, [unquote_word(token.text) for token in scan_tokens(wanted)])
+            words = [unquote_word(token.text) for token in scan_tokens(wanted)]
+            rows = select_members(rows, words, _format_searched_text)
         except SelectorError:  # the user may still be typing
             rows = []
     rows = [row for row in rows if row.blacklisted is not None or not view.only_blacklisted]

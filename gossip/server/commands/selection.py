@@ -11,8 +11,8 @@ rules below choose by the harm of a wrong guess. The web UI repeats them in `sel
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Sequence, Set
-from typing import Final
+from collections.abc import Callable, Collection, Iterable, Sequence, Set
+from typing import Final, get_args
 
 from gossip.common.presentation.health_words import (
     HEALTHY_WORDS,
@@ -33,7 +33,7 @@ from gossip.common.usage.selector import (
 from gossip.common.util.slices import in_slices
 from gossip.common.util.typos import did_you_mean, find_filter_typo, find_quote_typo
 from gossip.core.text import normalize_text
-from gossip.core.views.models import HistoryEntry, MemberView
+from gossip.core.views.models import HistoryEntry, HistoryKind, MemberView
 from gossip.core.wire.health_tags import OTHER_CHECKS
 from gossip.server.api import NodeApi
 from gossip.server.commands.as_text import escape_input
@@ -85,13 +85,32 @@ def list_members(
             unknown = [word for word in conditions if word not in STATE_WORDS | checks]
             idle = selector._replace(names=(*selector.names, *unknown))
         warnings.append(idle.describe_idle_words(everyone, allow_parts=True))
+    if not found and _find_conditions(everyone, selector):  # `disk dead` took a check for a host
+        hidden = _filter_by_health(selector._replace(names=()).select(eligible), conditions)
+        if hidden:
+            warnings.append("the list omits other hosts that match the remaining words; add '*' to list them")
     return found, "; ".join(filter(None, warnings))
 
 
-def select_members(hosts: Sequence[MemberView], words: Sequence[str]) -> list[MemberView]:
-    """Return the hosts that `list_members` would, for a live view. Raise SelectorError."""
+def select_members(
+    hosts: Sequence[MemberView], words: Sequence[str], format_row: Callable[[MemberView], str]
+) -> list[MemberView]:
+    """Return the hosts that `list_members` would, for a live view. Raise SelectorError.
+
+    If unknown words select nobody, search the text from `format_row` instead, so that a tag's value finds its
+    hosts. A state is never searched for: the tag `queue=dead` does not make a host dead.
+    """
     selector, conditions = _parse_member_selection(hosts, words)
-    return _filter_by_health(selector.select(hosts, allow_parts=True), conditions)
+    found = _filter_by_health(selector.select(hosts, allow_parts=True), conditions)
+    others = _find_conditions(hosts, parse_selector(words))
+    if found or STATE_WORDS.issuperset(others) or not HEALTHY_WORDS.isdisjoint(others):
+        return found
+    for word in map(normalize_text, words):
+        if word in STATE_WORDS:
+            hosts = _filter_by_health(hosts, [word])
+        else:
+            hosts = [view for view in in_slices(hosts) if word in format_row(view)]
+    return [*hosts]
 
 
 def _parse_member_selection(
@@ -207,7 +226,21 @@ def list_history(
         found = [each for each in found if any(_has_text(each, state) for state in states)]
     for text in {*texts} - STATE_WORDS:
         found = [each for each in found if _has_text(each, text)]
-    return found, selector.describe_idle_words(hosts, allow_parts=True) if found else ""
+    warnings = [selector.describe_idle_words(hosts, allow_parts=True)] if found or texts else []
+    if not found:
+        warnings += [_describe_unknown_text(entries, text) for text in texts]
+    return found, "; ".join(filter(None, warnings))
+
+
+def _describe_unknown_text(entries: Sequence[HistoryEntry], text: str) -> str:
+    """Return a warning if `text` may be a wrong guess, as `down` is for `dead`. Otherwise return ""."""
+    if text in STATE_WORDS or text in get_args(HistoryKind):
+        return ""
+    suggestion = suggest_health_word(text, ())
+    if not suggestion and any(_has_text(each, text) for each in entries):
+        return ""
+    advice = did_you_mean(suggestion, "history without it lists all changes")
+    return f"{escape_input(text)} is no member or health word, and no selected entry contains it; {advice}"
 
 
 def _has_text(entry: HistoryEntry, text: str) -> bool:

@@ -410,7 +410,8 @@ def test_an_unknown_word_is_reported_if_one_of_several_problems_exists(options):
         assert run_command(node, f"members {words} {options}").warning == "no member matches disk"
     assert list_names(node, "members disk dead") == ""
     warning = run_command(node, f"members disk dead {options}").warning
-    assert warning == "no member matches disk"
+    assert warning.startswith("no member matches disk; the list omits other hosts") and "add '*'" in warning
+    assert run_command(build_node(), f"members disk dead {options}").warning == "no member matches disk"
     for words in ("dead disk", "'*' disk dead", "failed dead"):
         assert list_names(node, f"members {words}") == "lost off"
     for words in ("db-1 healthy", "plain disk cert", "plain http"):
@@ -481,3 +482,25 @@ def test_a_value_with_a_bar_can_be_excluded_even_while_its_host_is_down(follow):
     node = build_node(HOSTS[:1], [replace(DEAD[1], tags=tags)])
     run_command(node, ["ask", "load", "--tag", "role!=db|lb"])
     assert node.sent
+
+
+def test_watch_searches_the_text_of_rows_if_unknown_words_select_nobody():
+    tags = {"role": "postgres", "zone": "eu-west", "queue": "dead"}
+    node = build_node([HOSTS[0], replace(HOSTS[1], tags=tags)], [replace(DEAD[3], tags={"role": "postgres"})])
+    assert watch("postgres", node) == "db-1 web-1"
+    assert watch("eu-west", node) == watch("postgres eu", node) == watch("web postgres", node) == "web-1"
+    assert watch("postgres dead", node) == "db-1"
+    assert watch("mysql", node) == watch("eu-west dead", node) == ""
+
+
+@pytest.mark.parametrize("options", ["", "--json"])
+def test_an_unknown_word_that_empties_the_history_is_reported(options):
+    node = build_node()
+    node.history = [HistoryEntry(0, "dead", HOSTS[1].entry.address, "web-1", detail="refused")]
+
+    def warn(words):
+        return run_command(node, f"history {words} {options}").warning
+
+    assert warn("failed").endswith("did you mean dead?") and warn("down").endswith("did you mean dead?")
+    assert warn("crashed").startswith("crashed is no member") and warn("disk dead").startswith("disk is no")
+    assert warn("dead") == warn("left") == warn("restarted") == warn("web-2") == warn("web-2 refused") == ""
