@@ -251,7 +251,8 @@ def test_call_imports_few_modules(spawn: Spawn, tmp_path: Path) -> None:
         "cli": ("interrupts", "main", "node"),
         "common": (),
         "ops": ("call",),
-        "common.control": ("client", "credentials", "progress", "sockets"),
+        "common.config": ("suggestions",),
+        "common.control": ("client", "credentials", "progress", "sockets", "targets"),
         "core": ("redaction", "sink_schemes", "text", "wire", "wire.address"),
         "common.usage": ("arguments", "command_names", "subcommands"),
         "common.util": (
