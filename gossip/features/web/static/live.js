@@ -76,7 +76,14 @@ function checkFeed() {
   $("stale").textContent = `Out of date: the node has not responded since ${formatClock(now() - feed.silence)} UTC. This page will reconnect automatically.`;
 }
 
-if (feed) setInterval(checkFeed, TICK_MS);
+function tick() {
+  checkFeed();
+  if (!document.hidden) return;
+  advance(performance.now()); // a background tab gets no animation frames, but its title is visible
+  renderSummary();
+}
+
+if (feed) setInterval(tick, TICK_MS);
 
 const markIfStale = (text) => (isStale ? `Last known: ${text}` : text);
 
@@ -90,11 +97,15 @@ function showProblem(problem) {
 let renderedKey = "";
 let renderedAt = 0;
 
-function frame(time) {
+function advance(time) {
   player.step(now(), (time - last) / 1000);
   last = time;
   state = player.state;
   chosen = state.nodes.get(chosenAddress) ?? null;
+}
+
+function frame(time) {
+  advance(time);
   const { clock, speed, flight } = player;
   draw(state, $("ring"), clock, { chosen, pointed, speed, flight, reduceMotion: reducedMotion.matches });
   const key = `${state.version} ${timeline.version} ${chosen?.address} ${state.change?.known} ${theme().name}`;
@@ -109,7 +120,8 @@ const formatNumber = (number) => number.toLocaleString("en");
 const count = (number, one, many) => `${formatNumber(number)} ${number === 1 ? one : many}`;
 const time = (seconds) => (seconds < 1 ? `${Math.max(1, Math.round(seconds * 1000))} ms` : `${seconds.toFixed(1)} s`);
 
-function renderText() {
+/** Render the heading, the summary and the tab's title. Return the number of members. */
+function renderSummary() {
   const statuses = {};
   for (const node of state.nodes.values()) {
     const { status } = state.appearance(node);
@@ -130,7 +142,11 @@ function renderText() {
   $("summary").textContent = markIfStale(parts.join(" · "));
   if (state.observer) $("title").textContent = state.logCount > 1 ? `gossipd ${log ? "replay" : "demo"}` : visible(state.observer.name) || state.observer.address;
   document.title = `${$("title").textContent}: ${isStale ? "No updates" : parts[0]}`;
-  renderChange(here);
+  return here;
+}
+
+function renderText() {
+  renderChange(renderSummary());
   renderTimeline();
   renderMember();
   const seesAll = state.logCount > 1;

@@ -257,6 +257,21 @@ def test_behind_nginx_the_page_updates_live_and_reconnects(
     context.close()
 
 
+def test_the_title_of_a_background_tab_stays_current(spawn: Spawn, browser: Browser) -> None:
+    port, http = free_ports(2)
+    node = spawn(HeadlessNode, port, "--name", "web-1", *settings(http__listen=f"{HOST}:{http}"))
+    node.wait_event("http_opened")
+    with browser.new_page() as page:
+        # Playwright keeps every page visible, so this imitates a background tab.
+        page.add_init_script(
+            "requestAnimationFrame = () => 0; Object.defineProperty(document, 'hidden', { value: true })"
+        )
+        page.goto(f"http://{HOST}:{http}/?ring")
+        expect(page).to_have_title("web-1: 1 member", timeout=1000 * DEADLINE_S)
+        node.kill()
+        expect(page).to_have_title("web-1: No updates", timeout=1000 * DEADLINE_S)
+
+
 def in_browser(page: Page, script: str) -> Any:
     """Run a script with a fresh `state`, and `line(node, event, fields)` to apply a log line."""
     start = """async () => {
