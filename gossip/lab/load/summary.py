@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
 BUSY_SHARE: Final = 0.85
 GRACE_S: Final = 1.0  # pending pulls get at least this long after the test's duration
+STRAGGLER_SHARE: Final = 0.05  # a rate omits the final wait for at most this share of the pulls
 _LATE_SHARE = 0.01
 _PAUSE_MIN_S = 0.25
 _COMPARE = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
@@ -352,14 +353,15 @@ class LoadSummary:
 
         It omits the stragglers, and the final wait for them: the pulls that are still pending two median
         latencies after the last start. One reply of 4 s would otherwise halve the rate of a 4 s test. The
-        backlog of an overloaded node stays in, because it raises the median as it grows.
+        backlog of an overloaded node stays in, because it raises the median as it grows. At most
+        `STRAGGLER_SHARE` of the pulls are omitted: if 400 of 1,000 replies are late, the node has stalled.
         """
         options = self.options
         sending_s = max(options.duration_s or 0.0, *(each.last_start_s for each in self.worker_tallies))
         cutoff_s = sending_s + 2 * self.latency_us.quantile(0.5) / 1_000_000
-        answers_s = [at for each in self.worker_tallies for at in each.final_answers_s]
-        stragglers = sum(at > cutoff_s for at in answers_s)
-        answering_s = max((at for at in answers_s if at <= cutoff_s), default=0.0)
+        answers_s = sorted(at for each in self.worker_tallies for at in each.final_answers_s)
+        stragglers = min(sum(at > cutoff_s for at in answers_s), int(STRAGGLER_SHARE * self.total.pulls))
+        answering_s = max(answers_s[: len(answers_s) - stragglers], default=0.0)
         if options.rate is not None:  # even an idle node's last reply comes a round trip after the last start
             answering_s -= self.latency_us.quantile(0.0) / 1_000_000
         seconds = min(self.total.elapsed_s, max(sending_s, answering_s) or inf)

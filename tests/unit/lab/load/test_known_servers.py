@@ -23,6 +23,11 @@ def tail(slow_s, every, usual_s=0.02):
     return lambda _: usual_s if next(numbers) % every else slow_s
 
 
+def slowing(slow_s, after):
+    numbers = count()
+    return lambda _: 0.02 if next(numbers) < after else slow_s
+
+
 def pausing(pause_s):
     """Answer nothing for a fifth of the time."""
     return lambda now: 0.005 + max(0.0, pause_s - (now + 2 * pause_s) % (5 * pause_s))
@@ -135,9 +140,21 @@ def test_canaries_do_not_slow_down_a_healthy_server(simulate):
         (lambda: queue(80), "--rate 100 --duration-s 3", 80),
         (lambda: queue(80, tail(0.9, 50)), "--rate 100 --duration-s 3", 80),
         (lambda: queue(500), "--clients 1000 --pulls 1000", 500),
-        (lambda: lambda now: 0.01 if now < 2 else 5 - now, "--rate 100 --duration-s 3", 67),
+        (lambda: lambda now: 0.01 if now < 2 else 5 - now, "--rate 100 --duration-s 3", 57),
+        (lambda: slowing(8.0, after=600), "--pulls 1000", 119),
     ],
-    ids=["tail", "long tail", "one reply", "far", "closed", "queue", "queue and tail", "burst", "stall"],
+    ids=[
+        "tail",
+        "long tail",
+        "one reply",
+        "far",
+        "closed",
+        "queue",
+        "queue and tail",
+        "burst",
+        "stall",
+        "slow",
+    ],
 )
 def test_the_rate_is_that_at_which_the_server_answered(make_server, args, rate, simulate):
     assert simulate(make_server(), parse(args)).pulls_per_s == pytest.approx(rate, rel=0.03)
