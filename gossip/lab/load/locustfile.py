@@ -6,17 +6,19 @@ The exit status follows the rule of `load`: pending pulls get their outcome, and
 
 from __future__ import annotations
 
+import logging
 from argparse import SUPPRESS
+from dataclasses import dataclass
 from functools import cache, partial
 from random import Random
-from time import monotonic
+from time import monotonic, time
 from typing import Any
 
 import gevent
-from gevent.event import Event
 from gevent.lock import Semaphore
 from locust import User, events, task
 from locust.env import Environment
+from locust.runners import MasterRunner, WorkerRunner
 
 from gossip.common.config.errors import ConfigError
 from gossip.common.usage.arguments import CommandLineParser
@@ -31,12 +33,46 @@ from gossip.lab.load.options import (
     prepare_tls,
     read_tls_settings,
 )
-from gossip.lab.load.summary import GRACE_S, decide_exit_status
+from gossip.lab.load.summary import GRACE_S, STRAGGLER_SHARE, decide_exit_status
 from gossip.lab.load.tally import ERROR_PAUSE_S, TIMEOUT_REASONS, BadReply, error_reason
 
 _PREPARING = Semaphore()  # otherwise every user would resolve the host and read the secret at once
-_stopping = Event()
+_TIMER_SLACK_S = 0.5  # Locust starts the timer of `--run-time` shortly before it fires `test_start`
+_REPORT_WAIT_S = 10.0  # how long a worker may take to report after its last pull
 _speaks_http = cache(speaks_http)
+
+
+@dataclass
+class Progress:
+    """How far the latest test has come in this process.
+
+    began, ended: the monotonic times of `test_start` and of the first `test_stopping` after it.
+    rate_until: after the end, the Unix time up to which Locust measures the rate.
+    """
+
+    began: float | None = None
+    ended: float | None = None
+    pulls: int = 0
+    rate_until: float = 0.0
+
+    def begin(self, **_: object) -> None:
+        self.began = monotonic()
+        self.ended = None
+        self.pulls = 0
+
+    def end(self, **_: object) -> None:
+        if self.ended is None:
+            self.ended = monotonic()
+            self.rate_until = time()
+
+    @property
+    def duration_s(self) -> float:
+        if self.began is None:
+            return 0.0
+        return (self.ended or monotonic()) - self.began
+
+
+_progress = Progress()
 
 
 class Client(User):
@@ -58,8 +94,7 @@ class Client(User):
             CLIENT_KINDS[self.kind](self._load)
         except (OSError, BadReply) as error:
             problem = error_reason(error)
-        # Locust's rate extends to the last reply, so one slow reply after the end would lower it.
-        if self.kind in PULLING_CLIENTS and (problem or not _stopping.is_set()):
+        if self.kind in PULLING_CLIENTS:
             last_valid = self._load.checkers[self.kind].last_valid
             if (
                 not last_valid
@@ -75,8 +110,22 @@ class Client(User):
                 exception=problem,
                 context={},
             )
+            _progress.pulls += 1
+            if _progress.ended is not None:
+                self._keep_straggler_out_of_rate()
         if problem:
             gevent.sleep(ERROR_PAUSE_S)
+
+    def _keep_straggler_out_of_rate(self) -> None:
+        """Backdate the pull that was just reported if only a few users were still waiting, as `load` does.
+
+        Locust's rate extends to the last reply, so one reply of 4 s would halve the rate of a 4 s test.
+        """
+        if self.environment.runner.user_count > STRAGGLER_SHARE * _progress.pulls:
+            _progress.rate_until = time()
+        stats = self.environment.stats
+        for entry in (stats.total, stats.get(self.kind, "pull")):
+            entry.last_request_timestamp = _progress.rate_until
 
 
 # Locust runs the User classes in this module's globals and displays their names, so name them by kind.
@@ -118,15 +167,47 @@ def await_pending_pulls(environment: Environment, **_: object) -> None:
     """Make a test wait for its last pulls. Locust would drop them, and pass a node that answered none."""
     options: Any = environment.parsed_options
     environment.stop_timeout = options.stop_timeout or options.timeout_s + GRACE_S
-    _stopping.clear()
 
 
-def fail_if_interrupted(environment: Environment, **_: object) -> None:
-    """Set the exit status if Locust quits during a test that has a `--run-time`, as it does on a signal."""
+def send_last_report(environment: Environment, **_: object) -> None:
+    """Make a worker report as soon as it has stopped. With `--autoquit`, its next report may be too late."""
+    runner = environment.runner
+    if isinstance(runner, WorkerRunner):
+        report: dict[str, Any] = {}
+        environment.events.report_to_master.fire(client_id=runner.client_id, data=report)
+        runner.send_message("stats", report)
+
+
+def await_last_reports(environment: Environment, **_: object) -> None:
+    """Make a master that is about to quit wait until its workers have reported their pending pulls.
+
+    Locust waits only 0.5 s, which is too short for a pull to time out. A master that stays up, as after the
+    web UI's Stop button, has already waited for its users, so its workers are not told to quit.
+    """
+    runner = environment.runner
+    if isinstance(runner, MasterRunner) and runner.user_count:
+        runner.send_message("quit")
+        with gevent.Timeout(environment.stop_timeout + _REPORT_WAIT_S, False):
+            while runner.user_count:  # a worker's last report counts no users
+                gevent.sleep(0.05)
+
+
+def set_exit_status(environment: Environment, **_: object) -> None:
+    """Fail a test that got no answer or ended before its `--run-time`. Locust judges all other tests."""
     options: Any = environment.parsed_options
-    if options.run_time and not options.worker and not _stopping.is_set():
-        has_failed = environment.stats.total.num_failures > 0
-        environment.process_exit_code = decide_exit_status(has_failed=has_failed, is_interrupted=True)
+    if options.worker:
+        return
+    total = environment.stats.total
+    has_pulled = _progress.began is not None and any(CLIENTS[kind].weight for kind in PULLING_CLIENTS)
+    is_unanswered = has_pulled and total.num_requests == total.num_failures
+    if is_unanswered:
+        logging.getLogger(__name__).error("No pull was answered by %s", environment.host)
+    is_timed = options.run_time and not environment.shape_class  # a load shape decides when its test ends
+    is_interrupted = bool(is_timed) and _progress.duration_s < options.run_time - _TIMER_SLACK_S
+    if is_unanswered or is_interrupted:
+        environment.process_exit_code = decide_exit_status(
+            has_failed=is_unanswered or total.num_failures > 0, is_interrupted=is_interrupted
+        )
 
 
 keep_fractions_of_milliseconds()
@@ -140,6 +221,9 @@ events.init.add_listener(check_arguments)
 events.init.add_listener(lambda **_: gevent.get_hub().loop.update_now())
 events.test_start.add_listener(assign_weights)
 events.test_start.add_listener(await_pending_pulls)
-events.test_stopping.add_listener(lambda **_: _stopping.set())
-events.quitting.add_listener(fail_if_interrupted)
+events.test_start.add_listener(_progress.begin)
+events.test_stopping.add_listener(_progress.end)
+events.test_stop.add_listener(send_last_report)
+events.test_stop.add_listener(await_last_reports)
+events.quitting.add_listener(set_exit_status)
 events.test_start.add_listener(lambda **_: _shared_context.cache_clear())  # the web form may change options

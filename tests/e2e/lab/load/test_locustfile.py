@@ -18,7 +18,7 @@ from tests.e2e.lab.load.test_load import TABLE, TableServer, certificate_options
 from tests.support.peers import FakePeer
 from tests.support.plugins.missing_packages import require_module
 from tests.support.polling import wait_until
-from tests.support.processes import DEADLINE_S, ROOT, HeadlessNode, free_ports
+from tests.support.processes import DEADLINE_S, HOST, ROOT, HeadlessNode, free_ports
 
 require_module("locust")
 
@@ -126,18 +126,73 @@ for head, _, row, *_ in stats.get_stats_summary(results), stats.get_percentile_s
     assert done.returncode == 0, done.stderr
 
 
-def test_a_pull_that_hangs_at_the_end_fails_the_test(tmp_path: Path) -> None:
+@pytest.fixture(params=["local", "distributed"])
+def mode(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[tuple[str, ...]]:
+    """The arguments for a single process, or for the master of a worker that is already running."""
+    if request.param == "local":
+        yield ()
+        return
+    port = str(free_ports(1)[0])
+    with locust(tmp_path_factory.mktemp("worker"), "--worker", "--master-host", HOST, "--master-port", port):
+        yield ("--master", "--master-bind-host", HOST, "--master-bind-port", port)
+
+
+def test_a_pull_that_hangs_at_the_end_fails_the_test(tmp_path: Path, mode: tuple[str, ...]) -> None:
     with FakePeer(lambda _, peer: peer.hold()) as node:
-        args = ("--host", str(node.address), "--run-time", "1", "--timeout-s", "2")
-        with locust(tmp_path, *HEADLESS, *args) as process:
+        args = ("--host", str(node.address), "--run-time", "2", "--timeout-s", "4")
+        with locust(tmp_path, *HEADLESS, *mode, *args) as process:
             assert process.wait(DEADLINE_S) == 1
     assert "pull honest: timeout" in (tmp_path / "err").read_text()
 
 
-def test_a_test_that_ends_before_its_run_time_does_not_pass(tmp_path: Path) -> None:
+def test_a_test_without_an_answered_pull_fails(tmp_path: Path) -> None:
+    with FakePeer(lambda _, peer: peer.hold()) as node:
+        args = ("--host", str(node.address), "--run-time", "1", "--timeout-s", "600", "--stop-timeout", "1")
+        with locust(tmp_path, *HEADLESS, *args) as process:
+            assert process.wait(DEADLINE_S) == 1
+    assert "No pull was answered" in (tmp_path / "err").read_text()
+
+
+def test_a_test_that_ends_before_its_run_time_does_not_pass(tmp_path: Path, mode: tuple[str, ...]) -> None:
     with closing(TableServer(lambda nth: TABLE)) as node:
-        status, _ = measure(tmp_path, node.address, lambda: node.callers, "--run-time", "1h")
+        status, _ = measure(tmp_path, node.address, lambda: node.callers, *mode, "--run-time", "1h")
     assert status == 130
+
+
+def test_a_test_that_reaches_its_run_time_passes(tmp_path: Path, mode: tuple[str, ...]) -> None:
+    with (
+        closing(TableServer(lambda nth: TABLE)) as node,
+        locust(tmp_path, *HEADLESS, *mode, "--host", node.address, "--run-time", "3") as process,
+    ):
+        assert process.wait(DEADLINE_S) == 0
+
+
+@pytest.mark.parametrize(("earlier_pulls", "is_backdated"), [(100, True), (0, False)])
+def test_a_reply_after_the_end_has_a_latency_and_lowers_the_rate_unless_it_is_a_straggler(
+    earlier_pulls: int, is_backdated: bool
+) -> None:
+    program = f"""
+from types import SimpleNamespace
+from locust import events
+from locust.env import Environment
+from gossip.lab.load import locustfile
+environment = Environment(events=events)
+environment.create_local_runner().user_greenlets.spawn(lambda: None)
+locustfile.CLIENT_KINDS["honest"] = lambda load: None
+client = locustfile.CLIENTS["honest"](environment)
+client._load = SimpleNamespace(checkers=dict(honest=SimpleNamespace(last_valid=b"table")))
+for _ in range({earlier_pulls}):
+    client.act()
+locustfile.time = iter([1.0, 9.0]).__next__  # the end of the test, and the last reply
+events.test_stopping.fire(environment=environment)
+client.act()
+total = environment.stats.total
+print(sum(total.response_times.values()), total.last_request_timestamp)
+"""
+    done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True)
+    assert done.stdout.split() == [str(earlier_pulls + 1), "1.0" if is_backdated else "9.0"], done.stderr
 
 
 def read_first_row(table: str) -> dict[str, str]:
