@@ -10,7 +10,8 @@ from __future__ import annotations
 import argparse
 import os
 import re
-from collections.abc import Callable, Iterable, Iterator
+import socket
+from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import pairwise
 from typing import Final, NamedTuple
@@ -21,10 +22,10 @@ from gossip.common.usage.arguments import print_warnings
 from gossip.common.util.formatting import abbreviate
 from gossip.common.util.text_file import SETTINGS_MAX, UnreadableError, read_text
 from gossip.common.util.typos import find_quote_typo
-from gossip.core.settings import OPEN_TABLES
-from gossip.core.text import normalize_text, split_key_value
+from gossip.core.text import normalize_text, printable, split_key_value
 from gossip.ops.deploy.host_lint import find_word_warning
 from gossip.ops.deploy.host_words import SECTIONS, Word, is_setting, split_line
+from gossip.ops.deploy.listed_entries import split_entry
 
 _EXPECTED: Final = "expected HOST [NAME] [KEY=VALUE...], such as: root@10.0.0.7 web-7 role=web"
 _INVALID_HOST: Final = re.compile(r"-.*|.*[=,;|<>()].*|\W*")
@@ -35,12 +36,13 @@ _NO_HEADERS: Final = "section headers do not work here; write SECTION.KEY=VALUE 
 class HostSpec(NamedTuple):
     """An ssh destination, and the extra `gossipd install` arguments for that host alone.
 
-    `listing` has the name of the machines file, and then the keys of the line's tags, checks and services.
+    `listing` is empty unless the host is in a machines file. It has the identity of that file, or "" if the
+    line may remove nothing, and the parts that the line sets of each tag, check and service.
     """
 
     destination: str
     args: tuple[str, ...] = ()
-    listing: tuple[str, ...] = ()
+    listing: tuple[str, dict[str, list[str]]] | tuple[()] = ()
 
 
 def hosts_from_args(args: argparse.Namespace) -> list[HostSpec]:
@@ -70,10 +72,8 @@ def _read_host_list(file: str) -> list[HostSpec]:
         if not hosts:  # an empty list would mean the local host
             raise ValueError("the file lists no hosts")
         # A bare destination only selects its host, as for an upgrade, so it must not remove anything.
-        name = os.path.basename(file)
-        return [
-            each._replace(listing=(name, *_list_entry_keys(each))) if each.args else each for each in hosts
-        ]
+        identity = _identify_file(file)
+        return [each._replace(listing=(identity if each.args else "", _list_parts(each))) for each in hosts]
     except (UnreadableError, ValueError) as error:
         raise ConfigError(f"{abbreviate(file)}: {error}") from None
     finally:  # a warning may explain the error, as for a list that goes on in the next line
@@ -82,13 +82,25 @@ def _read_host_list(file: str) -> list[HostSpec]:
             print_warnings([f"{abbreviate(file)}: {noun} {', '.join(numbers)}: {warning}"])
 
 
-def _list_entry_keys(host: HostSpec) -> Iterator[str]:
-    """Yield the keys of the tags, checks and services that a host's line sets."""
+def _identify_file(file: str) -> str:
+    """Return what tells a file from others of the same name, or "" for a pipe, which may carry any list."""
+    path = os.path.realpath(file)
+    return f"{socket.gethostname()}:{printable(path)}" if os.path.isfile(path) else ""
+
+
+def _list_parts(host: HostSpec) -> dict[str, list[str]]:
+    """Return the names of the parts that a host's line sets, by the key of each tag, check and service."""
+    parts: dict[str, list[str]] = {}
     for option, word in zip(host.args[::2], host.args[1::2], strict=True):
+        value: object
         if option == "--tag" and (pair := split_key_value(word)):
-            yield f"tags.{pair[0]}"
-        elif option == "--set" and (key := parse_setting(word)[0]).partition(".")[0] in OPEN_TABLES:
-            yield key
+            key, value = f"tags.{pair[0]}", pair[1]
+        elif option == "--set":
+            key, value = parse_setting(word)
+        else:
+            continue
+        parts.setdefault(key, []).extend(name for name, part in split_entry(key, value).items() if part != "")
+    return parts
 
 
 def parse_host_list(

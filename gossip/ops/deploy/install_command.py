@@ -302,7 +302,8 @@ class RemoteInstaller:
 
         def on_output(line: str) -> None:
             text = line.removeprefix("gossipd: ")
-            if text.startswith(local_install.WARNING_PREFIX) and not self._is_dry_run:
+            is_notice = text.startswith((local_install.WARNING_PREFIX, local_install.NOTE_PREFIX))
+            if is_notice and not self._is_dry_run:
                 notices.append(text)
             else:
                 output.append(line)

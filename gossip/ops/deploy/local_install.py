@@ -52,6 +52,7 @@ NO_SYSTEMD = "no systemd"
 REMOVED = "removed"
 PACKAGE_STAYS = "package stays"
 WARNING_PREFIX: Final = "warning: "  # marks a line for that caller, which may be another release
+NOTE_PREFIX: Final = "note: "  # likewise
 _OPEN_REFUSAL: Final = (  # without backquotes, which would name the temporary copy on a remote host
     "anyone who can reach this node could join; add --secret cluster.secret (for a new cluster, first run: "
     "gossipd secret > cluster.secret), or add --set tls.mode=off for an open cluster"
@@ -177,6 +178,7 @@ def _warn_about_settings(plan: PlannedSettings, *, is_being_secured: bool) -> No
     settings = plan.settings
     for warning in (*plan.warnings, *find_setting_warnings(settings)):
         _print_line(WARNING_PREFIX + warning)
+    print_lines(NOTE_PREFIX + note for note in plan.notes)
     is_half_secured = settings.tls.mode == "prefer" and not (is_being_secured or settings.gossip.allow)
     if plan.is_open or is_half_secured:
         option = "--set tls.mode=require" if is_half_secured else "--secret"

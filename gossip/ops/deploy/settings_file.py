@@ -39,7 +39,7 @@ from gossip.common.util.manifest import ORIGINALS_DIR
 from gossip.common.util.text_file import SECRET_MAX, SETTINGS_MAX, UnreadableError, read_text
 from gossip.common.util.toml_file import parse_toml
 from gossip.core.settings import Settings
-from gossip.core.text import printable, split_key_value
+from gossip.core.text import split_key_value
 from gossip.ops.deploy import DeployError, layout, systemd_unit
 from gossip.ops.deploy.bootstrap import TRANSITION_COMMENT
 from gossip.ops.deploy.credential_verdict import Seeds
@@ -75,6 +75,7 @@ class PlannedSettings(NamedTuple):
     is_open: bool  # any host could join, and the command line does not ask for that
     has_chosen_mode: bool  # the file sets `tls.mode`, and not just as a copy of the defaults
     warnings: list[str]  # about variables that the service may lack, and entries that are removed
+    notes: list[str]  # about entries that stay although the host's line lacks them
 
 
 def prepare_settings(
@@ -98,10 +99,9 @@ def prepare_settings(
             text = re.sub(r"(?m)^data_dir = .*", _DATA_DIR_COMMENT, text.replace("`gossipd.py ", "`gossipd "))
         before = _parse_flat(text)
         initial = _initial_values(args, target, has_name=bool(binding.name)) if is_new else {}
-        given = _values_from_args(args, before)
-        listed = track_listed_entries(target, given)
-        removed = {key: "" for key in listed.deleted if before.get(key, "") != ""}
-        text = set_toml_values(text, {**initial, **removed, **given})
+        listed = track_listed_entries(target, before, _values_from_args(args, {}))
+        given = _values_from_args(args, before | listed.reduced)
+        text = set_toml_values(text, {**initial, **listed.reduced, **given})
         if has_explicit_mode:  # the comment marks only a temporary `tls.mode`
             text = re.sub(f" *{re.escape(TRANSITION_COMMENT)}", "", text)
         if TLS_MODE_BY_PHASE.get(args.close) == "prefer":
@@ -110,8 +110,7 @@ def prepare_settings(
         raise ConfigError(f"{path}: {error}") from None
     after = _parse_flat(text)
     environment = systemd_unit.read_service_environment(target, may_reload=not args.dry_run)
-    warnings = _check_variables(after, environment)
-    warnings += [f"removing {printable(key)}, which is no longer in the machines file" for key in removed]
+    warnings = _check_variables(after, environment) + listed.warnings
     settings, unknown_keys = _load_known_values(after, environment or os.environ, target)
     conflict = binding.explain_conflict(settings.node.name, settings.tags)
     if conflict and settings.tls.secret and not settings.tls.cert:
@@ -146,6 +145,7 @@ def prepare_settings(
         is_open=not has_explicit_mode and _is_open(after, settings, unknown_keys),
         has_chosen_mode="tls.mode" in after and not _COPIED_MODE.search(text),
         warnings=warnings,
+        notes=listed.notes,
     )
 
 

@@ -388,7 +388,7 @@ class BootstrapSession(SshSession):
                 self._send(chunk)
 
     def run_program(
-        self, args: Sequence[str], secret: str, on_output: Callable[[str], None], listing: Sequence[str] = ()
+        self, args: Sequence[str], secret: str, on_output: Callable[[str], None], listing: object = ()
     ) -> None:
         """Run the selected gossipd with `args`, plus `--secret` if the text `secret` is not empty.
 

@@ -2,8 +2,10 @@
 
 import io
 import json
+import os
 import re
 import sys
+import tomllib
 from contextlib import redirect_stdout
 from unittest.mock import Mock
 
@@ -17,6 +19,13 @@ from gossip.ops.deploy.bootstrap import LISTING_VARIABLE, REPLY_PREFIX, REPORT_V
 from gossip.ops.deploy.fleet import Fleet
 from gossip.ops.deploy.secret_passes import HostCredential
 from gossip.ops.deploy.target import InstallTarget
+
+LINE = "a gossip.allow=192.0.2.0/24"
+
+
+def describe_kept(key):
+    advice = f"to remove it, add {key}= to the host's line"
+    return f"note: {key} is not in the machines file, but stays; {advice} (on a)"
 
 
 @pytest.fixture
@@ -48,7 +57,8 @@ def install(tmp_path, monkeypatch, capsys):
         return remote
 
     def run(text, *options, status=0, file="machines"):
-        (tmp_path / file).write_text(text)
+        if text is not None:
+            (tmp_path / file).write_text(text)
         assert main(["install", "--machines", str(tmp_path / file), *options]) == status
         return capsys.readouterr().err.splitlines()
 
@@ -80,18 +90,67 @@ def test_what_is_deleted_from_a_line_is_removed_from_its_host(install, tmp_path)
     deleted = '"my tag=1" checks.a=exec:a checks.b.run=exec:b services.s.tags=role=web'
     assert install(f"{line} {deleted}", "--tag=zone=eu") == []
     before = file.read_text()
-    assert install(line, "--dry-run") == install("b gossip.allow=192.0.2.0/24", "a") == install("a") == []
-    assert install(line, file="other") == []
+    assert install(line, "--dry-run") == install("b gossip.allow=192.0.2.0/24", "a") == []
+    assert len(install("a")) == 6  # a note for each entry
     assert file.read_text() == before
-    notices = install(line)
+    notices = install(line, "--tag=zone=eu")
     assert len(notices) == 4
     assert "warning: removing checks.a, which is no longer in the machines file (on a)" in notices
-    assert install(line) == []
+    assert install(line, "--tag=zone=eu") == []
     settings = load_settings(file)
     assert (settings.tags, settings.checks, settings.services) == ({"role": "web", "zone": "eu"}, {}, {})
 
 
 def test_an_entry_that_an_option_has_set_since_is_not_removed(install, tmp_path):
     line = "a gossip.allow=192.0.2.0/24"
-    assert install(f"{line} zone=eu") == install(line, "--tag=zone=us") == install(line) == []
+    assert install(f"{line} zone=eu") == install(line, "--tag=zone=us") == []
+    assert install(line) == [describe_kept("tags.zone")]
     assert load_settings(tmp_path / "a" / layout.SETTINGS_FILE[1:]).tags == {"zone": "us"}
+
+
+def read_entries(tmp_path, section):
+    return tomllib.loads((tmp_path / "a" / layout.SETTINGS_FILE[1:]).read_text())[section]
+
+
+def test_an_entry_without_a_record_stays_with_a_note_that_works(install, tmp_path):
+    check = "checks.c.run=exec:c"
+    install(f"{LINE} canary=yes {check} checks.c.affects=[]")
+    (tmp_path / "a" / layout.LISTED_FILE[1:]).unlink()
+    tag, part = install(f"{LINE} {check}")
+    assert tag == describe_kept("tags.canary")
+    assert part.startswith("note: checks.c.affects is not in the machines file, but stays")
+    assert read_entries(tmp_path, "tags") == {"canary": "yes"}
+    assert install(f"{LINE} {check} tags.canary=") == [part]
+    assert read_entries(tmp_path, "tags") == {"canary": ""}
+
+
+def test_only_the_same_file_removes_an_entry(install, tmp_path):
+    (tmp_path / "monitoring").mkdir()
+    install(f"{LINE} role=web")
+    assert install(LINE, file="monitoring/machines") == [describe_kept("tags.role")]
+    assert "removing tags.role" in install(LINE, file="monitoring/../machines")[0]
+
+
+def test_a_pipe_removes_nothing(install, tmp_path):
+    for line, notes in ((f"{LINE} role=web", []), (LINE, [describe_kept("tags.role")])):
+        reader, writer = os.pipe()
+        os.write(writer, line.encode())
+        os.close(writer)
+        with open(reader):
+            assert install(None, file=f"/dev/fd/{reader}") == notes
+    assert not (tmp_path / "a" / layout.LISTED_FILE[1:]).exists()
+
+
+@pytest.mark.parametrize(
+    ("option", "first", "second", "left"),
+    [
+        ("checks.c=exec:c", "checks.c={every_s=2}", "", {"run": "exec:c"}),
+        ("tags.x=", 'checks.c={run="exec:c",affects=[]}', 'checks.c={run="exec:c"}', {"run": "exec:c"}),
+        ("checks.c.every_s=2", "checks.c.run=exec:c", "", {"run": "exec:c", "every_s": 2}),
+        ("tags.x=", "checks.c=exec:c checks.c.every_s=2", "", ""),
+    ],
+)
+def test_a_line_removes_only_the_keys_that_it_has_set(install, tmp_path, option, first, second, left):
+    install(f"{LINE} {first}", f"--set={option}")
+    install(f"{LINE} {second}")
+    assert read_entries(tmp_path, "checks") == {"c": left}

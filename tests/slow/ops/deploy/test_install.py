@@ -441,7 +441,8 @@ def test_a_hosts_line_reaches_the_program_on_that_host(tmp_path, monkeypatch, ca
     machine = make_machine(tmp_path / "machine")
     (machine / layout.CONFIG_DIR[1:]).mkdir(parents=True)
     (machine / layout.SETTINGS_FILE[1:]).write_text('node.listen = "10.0.0.5:5001"\n[tags]\ncanary = "yes"\n')
-    (machine / layout.LISTED_FILE[1:]).write_text('{"tags.canary": "machines"}')
+    owner = f"{os.uname().nodename}:{tmp_path}/machines"
+    (machine / layout.LISTED_FILE[1:]).write_text(f'{{"tags.canary": {{"": "{owner}"}}}}')
     (tmp_path / "machines").write_text("10.0.0.5 role=web gossip.allow=10.0.0.0/24")
     assert main(["install", "--dry-run", f"--root={machine}", f"--machines={tmp_path}/machines"]) == 0
     assert "removing tags.canary" in capfd.readouterr().out
