@@ -88,6 +88,8 @@ def open_one_space() -> int:
     reader, writer = os.pipe()
     os.write(writer, b" ")
     os.close(writer)
+    with suppress(OSError):  # Linux checks the mode when another user opens /dev/stdin, as after `sudo -u`
+        os.fchmod(reader, 0o444)
     return reader
 
 

@@ -39,7 +39,7 @@ from gossip.ops.deploy import DeployError, roll_report
 from gossip.ops.deploy.fleet import WORKERS_MAX, Fleet, print_or_discard
 from gossip.ops.deploy.member_list import fetch_cluster_view, report_fetch_error
 from gossip.ops.deploy.roll_host import HostUpdate, RollControl
-from gossip.ops.deploy.roll_input import INPUT_ADVICE, is_fresh_file
+from gossip.ops.deploy.roll_input import INPUT_ADVICE, is_meant_for_command
 from gossip.ops.deploy.roll_options import build_parser, parse_arguments
 from gossip.ops.deploy.roll_plan import (
     describe_outage,
@@ -72,7 +72,7 @@ def roll(argv: Sequence[str]) -> int:
     """
     parser = build_parser()
     args = parse_arguments(parser, argv)
-    if is_fresh_file():
+    if is_meant_for_command(args.command):
         parser.error(INPUT_ADVICE)
     fleet = Fleet(show_progress=not args.json)
     try:
@@ -86,6 +86,8 @@ def roll(argv: Sequence[str]) -> int:
         return report_fetch_error(error)
     _allow_open_files(_FILES_PER_HOST * len(todo))
     control = RollControl(args, fleet, view)
+    if control.has_input:
+        print_note(f"warning: {INPUT_ADVICE}")
     control.is_named_alone = is_named_alone(group, args.group)
     updates = [HostUpdate(control, member, str(routes.get(member.id, ""))) for member in todo]
     deploy = _RollingDeploy(control, group, updates)

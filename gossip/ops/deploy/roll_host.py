@@ -17,6 +17,7 @@ import signal
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from random import sample
 from threading import Event, Lock
@@ -37,7 +38,7 @@ from gossip.ops.deploy.roll_connection import (
     RollOwner,
     UnavailableError,
 )
-from gossip.ops.deploy.roll_input import INPUT_ADVICE, StandardInput
+from gossip.ops.deploy.roll_input import INPUT_ADVICE, has_data
 from gossip.ops.deploy.roll_plan import DRAIN_REASON, find_exposure, is_exposed_by_other_roll
 from gossip.ops.deploy.ssh import UnansweredPromptError
 
@@ -67,7 +68,7 @@ class RollControl:
         self.policy = view.policy
         self.fleet = fleet
         self.is_named_alone = False  # the user has selected one host, by its name or address
-        self.input = StandardInput()
+        self.has_input = has_data()
         self.owner = RollOwner.for_this_process()
         self.is_stopping = Event()
         self.has_failed = Event()
@@ -135,7 +136,7 @@ class HostUpdate:
                 is_quoted=len(self._args.command) > 1,
                 terminal=terminal,
                 timeout_s=self._args.timeout_s,
-                watches_input=control.input.is_open,
+                watches_input=control.has_input,
             ),
             on_start=self.node.record_command,
             on_output=lambda lines: self._fleet.board.announce(member.name, *(f"| {line}" for line in lines)),
@@ -173,15 +174,16 @@ class HostUpdate:
         view = self._wait_for(self._read_view)
         self._control.warn_about_uninformed(view, self.member)
         before = view.own.drained
+        find_exposure_now = partial(self._find_exposure, replace(self.member, drained=before))
         exposure = ""
         if before in (None, DRAIN_REASON):
             self._drain()
             # Another roll may have drained the last other host just now. Do not keep the service empty.
-            if not (exposure := self._wait_for(self._find_exposure)):
+            if not (exposure := self._wait_for(find_exposure_now)):
                 self._show_progress("waiting for open requests")
                 self._pause(self._args.settle_s, self._control.has_failed)
         if not (exposure or self._control.has_failed.is_set()):
-            exposure = self._wait_for(self._find_exposure)
+            exposure = self._wait_for(find_exposure_now)
         if exposure or self._control.has_failed.is_set():
             if before is None:
                 self._undrain()
@@ -216,12 +218,15 @@ class HostUpdate:
         """Return the node's view of itself. Only the node knows for sure whether it is drained."""
         return self._read_view().own
 
-    def _find_exposure(self) -> str:
-        """Return why the traffic has not moved to other hosts, or "". They may have failed meanwhile."""
+    def _find_exposure(self, member: TemplateMember) -> str:
+        """Return why the traffic has not moved to other hosts, or "". They may have failed meanwhile.
+
+        `member` is this host as it was before this roll drained it.
+        """
         live, _ = members_from_view(self._read_view())
-        if self._control.accepts_exposure(live, [self.member]):
+        if self._control.accepts_exposure(live, [member]):
             return ""
-        return find_exposure(live, [self.member], self._control.policy)
+        return find_exposure(live, [member], self._control.policy)
 
     def _drain(self) -> None:
         """Drain the node, and wait until the change has propagated."""
@@ -313,7 +318,7 @@ class HostUpdate:
                 raise DeployError(
                     f"the command timed out after {self._args.timeout_s:g} s; allow more with --timeout-s"
                 )
-            if result.has_read_input and self._control.input.wait_for_data(self._fleet.stopped):
+            if result.has_read_input and self._control.has_input:
                 raise DeployError(f"the command ran without the input that it tried to read: {INPUT_ADVICE}")
             if not result.status:
                 return

@@ -160,9 +160,9 @@ def find_exposure(members: Iterable[TemplateMember], batch: Sequence[TemplateMem
         offered = [*list_services(now.tags)]
         if policy.keep_ill and offered:
             return f"service discovery would still return {member.name} (health.keep_ill is set)"
-        if is_manually_drained(member):
-            continue
         # A host that is already out of a service cannot empty it, and its repair must be possible.
+        if member.drained is not None:
+            continue
         undrained = replace(now, availability=now.availability.without_drain())
         for rule in rules:
             served = [service for service in offered if select([undrained], service, rule)]

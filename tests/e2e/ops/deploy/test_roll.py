@@ -12,7 +12,6 @@ from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
-from threading import Event
 from unittest.mock import ANY
 
 import pytest
@@ -20,7 +19,7 @@ import pytest
 from gossip.cli.main import main
 from gossip.common.control.members import TemplateMember
 from gossip.common.usage.selector import parse_selector
-from gossip.ops.deploy import member_list, roll_input
+from gossip.ops.deploy import member_list
 from gossip.ops.deploy.roll_options import build_parser, format_command_for, parse_arguments
 from gossip.ops.deploy.roll_plan import (
     find_blocker,
@@ -243,10 +242,13 @@ def test_the_only_host_of_a_role_is_updated_only_by_name_or_by_force(
     ("line", "status"),
     [
         ("ROLL -- sh <script", 2),
-        ("cat script | ROLL -- sh -s", 1),
-        ("cat script | ROLL -- 'cat >/dev/null'", 1),
-        ("cat script | ROLL --tty -- sh", 1),
-        ("{ cat started; cat script; } | ROLL -- 'echo >HERE/started; sh'", 1),  # the input comes late
+        ("cat script | ROLL -- sh -s", 2),
+        ("cat script | ROLL --dry-run -- sh", 2),
+        ("ROLL -- sh <<END\ntrue\nEND", 2),
+        ("ROLL -- sh <>silent", 2),
+        ("ROLL -- 'test $(wc -c) = 0' <>silent", 0),
+        ("ROLL -- 'cat >/dev/null' <<END\ntrue\nEND", 1),
+        ("ROLL --tty -- 'sh || false' <<END\ntrue\nEND", 1),
         ("true | ROLL -- cat", 0),
         ("while read -r _; do ROLL -- true; done <script | grep -c 'command done' | grep -x 2", 0),
         ("cat script | while read -r _; do ROLL -- true; done | grep -c 'command done' | grep -x 2", 0),
@@ -256,26 +258,13 @@ def test_a_command_never_succeeds_without_its_input(spawn, tmp_path, line, statu
     node = spawn(HeadlessNode, *free_ports(1), "--name", "web-1")
     node.wait_event("control_opened")
     (tmp_path / "script").write_text("true\ntrue\n")
-    os.mkfifo(tmp_path / "started")
+    os.mkfifo(tmp_path / "silent")
     roll = shlex.join([*GOSSIPD, "roll", "web-1", "--socket", node.address, "--settle-s=0"])
-    line = line.replace("ROLL", roll).replace("HERE", str(tmp_path))
+    line = line.replace("ROLL", roll)
     done = subprocess.run(line, shell=True, cwd=tmp_path, capture_output=True, env=environment(tmp_path))
     assert done.returncode == status, done
-    assert (b"standard input is not passed" in done.stdout + done.stderr) == bool(status)
-
-
-def test_a_pipe_that_stays_open_and_silent_is_no_input(monkeypatch):
-    monkeypatch.setattr(roll_input, "_SLOW_WRITER_S", 0)
-    reader, writer = os.pipe()
-    original = os.dup(0)
-    try:
-        os.dup2(reader, 0)
-        watched = roll_input.StandardInput()
-        assert watched.is_open and not watched.wait_for_data(Event())
-    finally:
-        os.dup2(original, 0)
-        for descriptor in (reader, writer, original):
-            os.close(descriptor)
+    assert (b"standard input is not passed" in done.stdout + done.stderr) == bool(status or "while" in line)
+    assert (b"remains drained" in done.stdout) == (status == 1)
 
 
 def test_a_second_roll_by_name_does_not_empty_the_service(webs, tmp_path, capfd):
@@ -287,6 +276,14 @@ def test_a_second_roll_by_name_does_not_empty_the_service(webs, tmp_path, capfd)
     assert "no other host can take over role=web from web-3" in capfd.readouterr().err
     assert not (tmp_path / "done").exists()
     assert roll("web-1", "--", "true") == 0, "a drained host can be repaired"
+
+
+@pytest.mark.parametrize("selection", ["web-1", "role=web"])
+def test_a_service_that_stopped_rolls_have_emptied_can_be_repaired(webs, selection):
+    options = ["--socket", webs[2].address, "--settle-s=0"]
+    for name in ("web-1", "web-2", "web-3"):
+        assert main(["roll", name, *options, "--force", "--", "false"]) == 1
+    assert main(["roll", selection, *options, "--", "true"]) == 0
 
 
 # Hosts behind a real sshd, with a stand-in for sudo that asks for a password.
