@@ -43,7 +43,7 @@ from gossip.ops.call import EXIT_NO_NODE, EXIT_OK, EXIT_REFUSED, EXIT_USAGE
 from gossip.ops.follow import OUTPUT_MAX, FollowError
 from gossip.ops.follow.exec_command import ExecError, FollowCommand
 from gossip.ops.follow.marker import PendingMarker, Stage
-from gossip.ops.follow.output_file import write_file
+from gossip.ops.follow.output_file import Permissions, adapt_to_user, read_permissions, write_file
 from gossip.ops.follow.reporter import Reporter
 from gossip.ops.follow.undo_log import roll_back_unvalidated
 from gossip.ops.follow.unproven import UnprovenMark
@@ -215,6 +215,7 @@ class Follower:
         self._args = args
         self._template = template
         self._path = _resolve(args.path)
+        self._permissions: Permissions | None = None  # for the file, should it be missing
         self._marker = PendingMarker(self._path)
         self._command = FollowCommand(args.command, self._marker, is_once=args.once)
         self._is_busy = self._is_stopping = False
@@ -239,10 +240,18 @@ class Follower:
         path = _resolve(self._args.path)
         if path is None or path == self._path:
             return False
+        self._remember_permissions()
+        self._command.cancel_retry()  # the new file may not exist yet; the next update runs the command
         self._path = path
         self._marker.move_to(path)
         self._validator = self._create_validator()
         return True
+
+    def _remember_permissions(self) -> None:
+        """A new release may lack the file, and the old release may be deleted before `follow` notices."""
+        with suppress(OSError):
+            if self._path is not None and (permissions := read_permissions(self._path)):
+                self._permissions = adapt_to_user(permissions)
 
     def stop(self, *_: object) -> None:
         """Signal handler: raise KeyboardInterrupt, but let an update in progress finish unless signalled
@@ -404,7 +413,7 @@ class Follower:
 
     def _retry_command_if_due(self) -> None:
         """Run a failed command again once its back-off is over. This needs neither node nor template."""
-        if self._command.retry_in_s != 0:
+        if self._command.retry_in_s != 0 or self._follow_links():
             return
         self._is_busy = True
         try:
@@ -461,6 +470,7 @@ class Follower:
             if path is not None and path.exists() and not path.is_file():
                 raise FollowError("is not a regular file", location=str(path))
             _roll_back(path)
+            self._remember_permissions()
             # Bytes that are not valid UTF-8 are preserved.
             previous = None if path is None or not path.exists() else read_verbatim(path, OUTPUT_MAX)
             text = self._template.render(view, self._args.tag, previous or "")
@@ -474,10 +484,12 @@ class Follower:
             elif self._validator is not None and (is_new or self._command.is_left_over):
                 self._validator.require_due(_encode(text))
                 self._command.mark_pending()
-                self._validator.write(_encode(text), None if previous is None else _encode(previous))
+                self._validator.write(
+                    _encode(text), None if previous is None else _encode(previous), self._permissions
+                )
             elif is_new:
                 self._command.mark_pending()
-                write_file(path, _encode(text))
+                write_file(path, _encode(text), self._permissions)
         except BrokenPipeError:
             raise
         except UnreadableError as error:

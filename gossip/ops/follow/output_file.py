@@ -41,6 +41,17 @@ def read_permissions(file: Path | int) -> Permissions | None:
     return Permissions(status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode), attributes)
 
 
+def adapt_to_user(permissions: Permissions) -> Permissions:
+    """Return the permissions for a file's successor in another directory, which this user must create.
+
+    Only root can give a file away. A group that has the same rights as everyone else need not be kept.
+    """
+    if os.geteuid() == 0:
+        return permissions
+    is_group_special = (permissions.mode >> 3) & 0o7 != permissions.mode & 0o7
+    return permissions._replace(uid=-1, gid=permissions.gid if is_group_special else -1)
+
+
 def write_file(path: Path, data: bytes, permissions: Permissions | None = None) -> None:
     """Replace a file atomically, keeping its permissions. Raises OSError.
 

@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from gossip.common.util.atomic_file import sync_directory
 from gossip.ops.follow.marker import open_directly
-from gossip.ops.follow.output_file import list_outputs_with, write_file, write_private_file
+from gossip.ops.follow.output_file import Permissions, list_outputs_with, write_file, write_private_file
 
 _EXISTED = b"existed"
 _ABSENT = b"absent"
@@ -34,12 +34,14 @@ class _UndoLog(NamedTuple):
 
 
 @contextmanager
-def on_trial(output: Path, data: bytes, previous: bytes | None) -> Iterator[None]:
+def on_trial(
+    output: Path, data: bytes, previous: bytes | None, permissions: Permissions | None = None
+) -> Iterator[None]:
     """Write `data`, and roll it back if the block raises. Otherwise call `discard` or `restore`."""
     state = _ABSENT if previous is None else _EXISTED
     _write(output, _UndoLog(_digest(data), state, previous or b""))
     try:
-        write_file(output, data)
+        write_file(output, data, permissions)
         yield
     except BaseException:  # including Ctrl-C
         restore(output, previous)

@@ -18,7 +18,7 @@ from time import monotonic, sleep
 from gossip.core.backoff import next_backoff_s
 from gossip.ops.follow import FollowError, undo_log
 from gossip.ops.follow.exec_command import RETRY_BACKOFF_S, ExecError, run_command
-from gossip.ops.follow.output_file import read_permissions, write_file
+from gossip.ops.follow.output_file import Permissions, read_permissions, write_file
 from gossip.ops.follow.unproven import UnprovenMark, is_unproven
 
 # While one file is tested for being at fault, it is absent, and the validation of all others fails.
@@ -71,19 +71,24 @@ class Validator:
         if self._rejected is not None and self._rejected[0] == data and monotonic() < self._retry_at:
             raise self._rejected[1].with_traceback(None)
 
-    def write(self, data: bytes, previous: bytes | None) -> None:
-        """Replace the content `previous` (None: no file) with `data`. Raises RejectedError or OSError."""
+    def write(self, data: bytes, previous: bytes | None, permissions: Permissions | None = None) -> None:
+        """Replace the content `previous` (None: no file) with `data`. Raises RejectedError or OSError.
+
+        `permissions` are for a new file.
+        """
         neighbours = self._mark.list_neighbours()
         try:
             if data == previous:
                 run_command(self._words)
             else:
-                with undo_log.on_trial(self._output, data, previous):
+                with undo_log.on_trial(self._output, data, previous, permissions):
                     run_command(self._words)
         except ExecError as problem:
             outcome = "was not created" if previous is None else "keeps its previous content"
             if previous is None and problem.has_exited and not _names_only_output(self._output, self._words):
-                outcome = _STAYS if self._keep_if_not_at_fault(data, when_unsure=False) else outcome
+                outcome = (
+                    _STAYS if self._keep_if_not_at_fault(data, permissions, when_unsure=False) else outcome
+                )
             elif previous is not None and self.is_unproven:
                 outcome = self._review_unproven(previous, data, problem)
             error = RejectedError(
@@ -111,7 +116,9 @@ class Validator:
             if result is _Result.PASSES:
                 self._mark.clear(neighbours)
             elif (result is _Result.FAILS or self._is_stopping()) and self.is_unproven:
-                if not self._keep_if_not_at_fault(successor, when_unsure=True):
+                if not self._keep_if_not_at_fault(
+                    successor, read_permissions(self._output), when_unsure=True
+                ):
                     return "was removed"
                 content = successor
         if not self.is_unproven:
@@ -120,7 +127,9 @@ class Validator:
             return _STAYS
         return "keeps its first version, which fails too; delete it to start afresh"
 
-    def _keep_if_not_at_fault(self, content: bytes, *, when_unsure: bool) -> bool:
+    def _keep_if_not_at_fault(
+        self, content: bytes, permissions: Permissions | None, *, when_unsure: bool
+    ) -> bool:
         """Remove the file, and return whether `content` was put there again, because that did not help.
 
         A configuration that includes the file by name always fails without it. So an empty one is tried too.
@@ -128,7 +137,6 @@ class Validator:
         """
         self._seen_neighbours |= self._mark.list_neighbours()
         should_stay = when_unsure
-        permissions = read_permissions(self._output)
         try:
             undo_log.restore(self._output, None)
             result = self._test()

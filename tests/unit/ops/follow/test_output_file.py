@@ -2,7 +2,9 @@
 
 import errno
 import os
+import re
 import struct
+import time
 
 import pytest
 
@@ -131,3 +133,29 @@ def test_an_unproven_file_keeps_its_permissions_when_it_is_tested_for_being_at_f
         if previous is None:
             path.chmod(0o604)
     assert path.stat().st_mode & 0o777 == 0o604
+
+
+@pytest.mark.parametrize("options", [(), ("--validate", "true")])
+def test_a_new_releases_file_gets_the_permissions_of_the_deleted_old_one(tmp_path, current, options):
+    old = tmp_path / "1" / "out"
+    old.touch()
+    old.chmod(0o640)
+    if os.geteuid() == 0:
+        os.chown(old, 0, 33)
+    permissions = read_permissions(old)
+    bench = Bench(tmp_path, "--output", f"{current}/out", *options)
+    bench.show(look(TWO))
+    point(current, "2")
+    old.unlink()
+    bench.show(look(TWO))
+    assert read_permissions(tmp_path / "2" / "out") == permissions
+
+
+def test_a_retry_waits_for_the_new_releases_file(tmp_path, current, monkeypatch):
+    command = f"sh -c 'cat {current}/out >>{tmp_path}/seen 2>&1; false'"
+    bench = Bench(tmp_path, "--output", f"{current}/out", "--exec", command)
+    bench.show(look(TWO))
+    point(current, "2")
+    monkeypatch.setattr("gossip.ops.follow.exec_command.monotonic", lambda: time.monotonic() + 3600)
+    bench.show(look(THREE))
+    assert set(re.split("(?=5001)", (tmp_path / "seen").read_text())) == {"", "5001,5002", "5001,5003"}
