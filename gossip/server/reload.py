@@ -181,15 +181,18 @@ class ConfigReloader:
         self._log.emit(SettingsReloaded(changed, needs_restart))
         return self._warn(result, [*self._source_warnings, *_list_warnings(wanted, is_typed=self.is_typed)])
 
-    def check_files(self) -> FilesVerdict:
+    def check_files(self, environment: Mapping[str, str] | None = None) -> FilesVerdict:
         """Judge the settings files as they are now, without applying or logging anything. May block.
 
         This uses the checks of a start, not the participants' `prepare`. That step would create log files,
-        and it never sees the settings that wait for a restart.
+        and it never sees the settings that wait for a restart. `environment` has the variables that a restart
+        would get, if those are known.
         """
-        return replace(self._judge_files(), program_faults=tuple(find_program_faults(self.current)))
+        return replace(
+            self._judge_files(environment), program_faults=tuple(find_program_faults(self.current))
+        )
 
-    def _judge_files(self) -> FilesVerdict:
+    def _judge_files(self, environment: Mapping[str, str] | None) -> FilesVerdict:
         source = self._source
         if source is None or not source.loaded.files:
             return FilesVerdict()
@@ -197,9 +200,14 @@ class ConfigReloader:
             return FilesVerdict()  # a pipe cannot be read again
         with self._lock:  # one at a time, because reading a changed secret starts a process
             try:
-                loaded = source.read()
+                loaded = source.read(os.environ if environment is None else environment)
             except ConfigError as error:
-                return FilesVerdict(tuple(map(printable, source.paths)), errors=tuple(error.problems))
+                lacks_variables = isinstance(error, loader.PartialConfigError) and error.is_about_variables
+                return FilesVerdict(
+                    tuple(map(printable, source.paths)),
+                    errors=tuple(error.problems),
+                    is_uncertain=lacks_variables and environment is None,
+                )
             errors = list_restart_faults(loaded, self.current)
         known = {*_list_warnings(self.current)}
         warnings = [each for each in _list_warnings(loaded.settings) if each not in known]

@@ -211,7 +211,7 @@ def is_default_file_edited() -> bool:
     """Return whether the default file changes any setting, or is invalid."""
     merged = _MergedValues()
     with suppress(ConfigError):  # `merged` has the errors
-        _add_files(merged, [str(DEFAULT_FILE)], None)
+        _add_files(merged, [str(DEFAULT_FILE)], None, os.environ)
     return bool(merged.errors) or with_values(Settings(), merged.values.items()) != Settings()
 
 
@@ -239,14 +239,14 @@ def load_config(
     `paths` are files and directories; without any, no file is read. `sets` holds `section.name=value`
     strings. `options` maps keys to `(origin, value)`. If no source sets `tls.secret`, the environment may.
     For a reload, `earlier` is the previous result. `planned_file` has the values of a file that is not yet
-    written, in the form of `options`. Its variables are taken from `environment`.
+    written, in the form of `options`. The variables of all files are taken from `environment`.
 
     With a secret, `tls.mode = "off"` becomes "require". With certificates, "require" is the default.
     `choose_addresses` replaces `ListenRule.find_addresses`, and makes `:5001` the default of `node.listen`
     for a node with a secret.
     """
     merged = _MergedValues()
-    blank_files = _add_files(merged, as_path_list(paths), earlier)
+    blank_files = _add_files(merged, as_path_list(paths), earlier, environment)
     _add_file_values(merged, planned_file, environment)
     for text in sets:
         with merged.collect_errors(text.partition("=")[0].strip()):
@@ -438,10 +438,15 @@ class ConfigSource:
         self.loaded = self.read()
         return self.loaded.settings
 
-    def read(self) -> LoadedConfig:
+    def read(self, environment: Mapping[str, str] = os.environ) -> LoadedConfig:
         """Load the files and arguments again, but leave `loaded` as it is."""
         return load_config(
-            self.paths, self._sets, self._options, earlier=self.loaded, choose_addresses=self._chooser
+            self.paths,
+            self._sets,
+            self._options,
+            earlier=self.loaded,
+            choose_addresses=self._chooser,
+            environment=environment,
         )
 
     def _keep_addresses(self, rule: ListenRule, seeds: Sequence[str], warn: Warn) -> Addresses | None:
@@ -669,7 +674,9 @@ def _absolute_path(path: str) -> str:
     return path
 
 
-def _add_files(merged: _MergedValues, paths: Sequence[str], earlier: LoadedConfig | None) -> set[str]:
+def _add_files(
+    merged: _MergedValues, paths: Sequence[str], earlier: LoadedConfig | None, environment: Mapping[str, str]
+) -> set[str]:
     """Add the files that `paths` name. Return those that set nothing. A reload has an `earlier` result.
 
     Raises ConfigError if the files cannot be listed; `merged` collects all other errors.
@@ -701,7 +708,7 @@ def _add_files(merged: _MergedValues, paths: Sequence[str], earlier: LoadedConfi
             continue
         if not options:
             blank_files.add(_absolute_path(file))
-        _add_file_values(merged, options, os.environ)
+        _add_file_values(merged, options, environment)
     return blank_files
 
 

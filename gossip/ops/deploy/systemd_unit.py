@@ -74,6 +74,18 @@ def read_service_environment(target: InstallTarget, *, may_reload: bool) -> dict
         return running
 
 
+def read_restart_environment(pid: int) -> dict[str, str] | None:
+    """Return the variables that the node `pid` would restart with, or None unless systemd can tell."""
+    try:
+        if not has_systemd() or _unit_property("MainPID") != str(pid):
+            return None
+    except (DeployError, OSError):
+        return None
+    environment = read_service_environment(InstallTarget("/"), may_reload=False)
+    # If the probe fails, as without root, these are only the variables of the last start.
+    return None if environment == read_environment(pid) else environment
+
+
 def _probe_environment() -> dict[str, str]:
     """Run `env` in a transient unit that gets the service's variables. Raises DeployError or OSError."""
     properties = [f"{name}={_unit_property(name)}" for name in ("User", "Environment")]

@@ -70,6 +70,7 @@ from gossip.ops.doctor.settings_files import (
     describe_checked_files,
     report_files,
     report_unchecked_files,
+    request_verdict,
 )
 from gossip.ops.doctor.stopped import StoppedNode, find_stopped_nodes, find_stopped_unit
 from gossip.ops.settings_sources import PlannedLoader, SettingsSources
@@ -305,8 +306,7 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
         fallback_findings=fallback_findings,
     )
     if not running.has_hung_disk:
-        verdict = msgspec.convert(node.request(do="check_files")["verdict"], FilesVerdict)
-        running = running._replace(files=verdict)
+        running = running._replace(files=request_verdict(node))
     if running.has_hung_disk:
         values.pop("log.sinks", None)  # validating the sinks would examine their files
     # The command `tags` accepts some tags that would be an error in a file.

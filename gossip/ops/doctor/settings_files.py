@@ -6,12 +6,28 @@ The node judges, because the doctor may lack its options, its environment variab
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 
+import msgspec
+
+from gossip.common.control.client import ControlClient, InvalidRequestError
 from gossip.core.text import printable
+from gossip.ops.deploy.systemd_unit import read_restart_environment
 from gossip.ops.doctor.findings import Finding, report_problem
 from gossip.server.api import FilesVerdict, Problem
 from gossip.server.problems.remedies import quote_command
+
+
+def request_verdict(node: ControlClient) -> FilesVerdict:
+    """Let the node judge its files, with the variables of its next start if it is the system service."""
+    environment = read_restart_environment(node.pid)
+    reply = None
+    if environment is not None:
+        with suppress(InvalidRequestError):  # after an upgrade, the previous release may still be running
+            reply = node.request(do="check_files", environment=environment)
+    reply = reply or node.request(do="check_files")
+    return msgspec.convert(reply["verdict"], FilesVerdict)
 
 
 def describe_checked_files(verdict: FilesVerdict) -> str:
@@ -41,7 +57,10 @@ def report_files(verdict: FilesVerdict, problems: Sequence[Problem]) -> Iterator
     reload = quote_command("reload")
     failures = [each for each in problems if report_problem(each).severity == "fail"]
     for error in verdict.errors:
-        if not any(error in each.detail for each in failures):
+        if verdict.is_uncertain:
+            found = f"the node's files need a variable that the running node lacks: {error}"
+            yield Finding("note", "settings", found, "set it for the node's next start; a reload cannot")
+        elif not any(error in each.detail for each in failures):
             found = f"a restart would fail, because the node's files would not load now: {error}"
             yield Finding("fail", "settings", found, f"correct the error, then run {reload}")
     for warning in verdict.warnings:

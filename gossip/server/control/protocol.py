@@ -53,7 +53,9 @@ class OverviewRequest(_Request, frozen=True, tag="look"):
 
 
 class CheckFilesRequest(_Request, frozen=True, tag="check_files"):
-    """Ask whether the node's settings files would still load."""
+    """Ask whether the node's settings files would still load, with the variables of a restart if given."""
+
+    environment: dict[str, str] | None = None
 
 
 class CheckDiskRequest(_Request, frozen=True, tag="check_disk"):

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import sys
+from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
 
+from gossip.common.control.client import ControlClient
+from gossip.common.control.sockets import connect
 from gossip.common.util.disk import HUNG_S
+from gossip.ops.doctor import settings_files
 from gossip.server.net.server import open_datagram_socket
 from tests.support import launch
 from tests.support.polling import wait_until
@@ -168,3 +172,24 @@ def test_a_running_node_is_found_without_its_variables_and_despite_quoted_progra
             node.terminate()
     assert " is running" in report
     assert "hooks.run" in report and "my hook" in report
+
+
+def test_the_files_are_judged_with_the_variables_of_a_restart(spawn, tmp_path, monkeypatch):
+    file = tmp_path / "node.toml"
+    control = tmp_path / "s"
+    start = f'control.socket = "{control}"\n'
+    file.write_text(start)
+    with monkeypatch.context() as patch:
+        patch.setenv("OLD_RACK", "a")
+        spawn(Node, free_ports(1)[0], "--config", str(file)).wait_event("control_opened")
+
+    def judge(variable, environment):
+        file.write_text(f'{start}tags.rack = "${{{variable}}}"')
+        monkeypatch.setattr(settings_files, "read_restart_environment", lambda pid: environment)
+        with closing(ControlClient(connect(control))) as node:
+            verdict = settings_files.request_verdict(node)
+        return [finding.severity for finding in settings_files.report_files(verdict, [])]
+
+    assert judge("NEW_RACK", {"NEW_RACK": "a"}) == judge("OLD_RACK", None) == []
+    assert judge("OLD_RACK", {}) == ["fail"]
+    assert judge("NEW_RACK", None) == ["note"]
