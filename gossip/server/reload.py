@@ -202,11 +202,11 @@ class ConfigReloader:
             try:
                 loaded = source.read(os.environ if environment is None else environment)
             except ConfigError as error:
-                lacks_variables = isinstance(error, loader.PartialConfigError) and error.is_about_variables
+                is_about_variables = isinstance(error, loader.PartialConfigError) and error.is_about_variables
                 return FilesVerdict(
                     tuple(map(printable, source.paths)),
                     errors=tuple(error.problems),
-                    is_uncertain=lacks_variables and environment is None,
+                    is_uncertain=is_about_variables and environment is None,
                 )
             errors = list_restart_faults(loaded, self.current)
         known = {*_list_warnings(self.current)}

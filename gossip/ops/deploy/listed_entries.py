@@ -73,13 +73,13 @@ def track_listed_entries(
         record[key] = {name: owner for name, owner in owners.items() if owner and name not in deleted}
         if deleted:
             reduced[key] = {name: parts[name] for name in parts if name not in deleted} or ""
-            is_gone = not reduced[key] and key not in given
-            removed += [key] if is_gone else [f"{key}.{name}" for name in deleted]
+            is_whole = not reduced[key] and key not in given
+            removed += [key] if is_whole else [f"{key}.{name}" for name in deleted]
         staying = [name for name in owners if name not in deleted]
         if key in given:  # a line that only tunes a check is not expected to have its `run`
-            notes += [_describe_kept_part(key, name) for name in staying if name != main]
+            notes += [_describe_unlisted_part(key, name) for name in staying if name != main]
         elif staying:
-            notes.append(_describe_kept(key))
+            notes.append(_describe_unlisted(key))
     if file:
         for key, names in listed.items():
             record.setdefault(key, {}).update(dict.fromkeys(names, file))
@@ -96,13 +96,13 @@ def _name_main_part(key: str) -> str:
     return _MAIN_PARTS.get(key.partition(".")[0], "")
 
 
-def _describe_kept_part(key: str, name: str) -> str:
+def _describe_unlisted_part(key: str, name: str) -> str:
     return printable(
         f"{key}.{name} is not in the machines file, but stays; to remove it, edit {layout.SETTINGS_FILE}"
     )
 
 
-def _describe_kept(key: str) -> str:
+def _describe_unlisted(key: str) -> str:
     removal = shlex.quote(f"{key}=")
     return printable(
         f"{key} is not in the machines file, but stays; to remove it, add {removal} to the host's line"

@@ -39,7 +39,7 @@ from gossip.ops.deploy import DeployError, roll_report
 from gossip.ops.deploy.fleet import WORKERS_MAX, Fleet, print_or_discard
 from gossip.ops.deploy.member_list import fetch_cluster_view, report_fetch_error
 from gossip.ops.deploy.roll_host import HostUpdate, RollControl
-from gossip.ops.deploy.roll_input import INPUT_ADVICE, is_meant_for_command
+from gossip.ops.deploy.roll_input import INPUT_ADVICE, is_input_for_command
 from gossip.ops.deploy.roll_options import build_parser, parse_arguments
 from gossip.ops.deploy.roll_plan import (
     describe_outage,
@@ -72,7 +72,7 @@ def roll(argv: Sequence[str]) -> int:
     """
     parser = build_parser()
     args = parse_arguments(parser, argv)
-    if is_meant_for_command(args.command):
+    if is_input_for_command(args.command):
         parser.error(INPUT_ADVICE)
     fleet = Fleet(show_progress=not args.json)
     try:

@@ -37,7 +37,7 @@ _LANGUAGE: Final = rf"(?:python|perl|ruby|node|php)[\d.]*(?: -[BIOuw]+)*(?:{_FRO
 _BARE_INTERPRETER: Final = re.compile(rf"{_WRAPPERS}(?:\S*/)?(?:{_SHELL}|{_LANGUAGE})")
 
 
-def is_meant_for_command(command: Sequence[str]) -> bool:
+def is_input_for_command(command: Sequence[str]) -> bool:
     """Return whether standard input is evidently meant for `command`, the words after `--`.
 
     A pipe without data counts only for an interpreter. Its writer may be slow, as in `curl URL | gossipd

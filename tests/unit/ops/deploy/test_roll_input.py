@@ -46,7 +46,7 @@ def test_any_other_command(line):
     assert not is_bare_interpreter([line])
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only there is /dev/stdin opened anew")
+@pytest.mark.skipif(sys.platform != "linux", reason="only there is /dev/stdin reopened")
 def test_any_user_may_open_the_commands_input():
     with open(open_one_space()) as file:
         assert os.fstat(file.fileno()).st_mode & 0o004
