@@ -94,7 +94,7 @@ class CheckState(Struct, frozen=True):
     starting: frozenset[str] = frozenset()
     abandoned: Mapping[str, frozenset[str]] = {}
     problems: tuple[FailingCheck, ...] = ()
-    awaited: frozenset[tuple[str, Address]] = frozenset()
+    awaited: frozenset[tuple[str, Address]] | None = None  # None up to version 0.16.0
 
 
 class Snapshot(Struct, frozen=True):

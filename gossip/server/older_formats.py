@@ -6,6 +6,7 @@ derive each field that an older writer lacked, so that no other module needs to 
 
     up to    stored                                                        read by
     0.16.0   only the summary of a member's health, beside the record      `upgrade_snapshot`
+    0.16.0   the announced problems, but not the hosts that they await     `upgrade_snapshot`
     0.14.0   the state of the checks in files of their own (only 0.14.0)   `import_check_state`
     0.9.0    no forgotten hosts, and no successors of hosts that left      `upgrade_snapshot`
     0.8.0    no origin                                                     `origin_of`
@@ -16,7 +17,9 @@ secrets into the names of the spool's offset files (`rename_offset_file`).
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from itertools import product
 from pathlib import Path
 from time import time
 from typing import Final, TypeVar
@@ -32,9 +35,12 @@ from gossip.core.views.history import DAY_S
 from gossip.core.views.models import HistoryEntry
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import parse_health_summary
+from gossip.core.wire.problem_names import name_problem, parse_problem_name
 from gossip.core.wire.record import parse_record
 
 CHECK_STATE_SUFFIXES: Final = (".starting", ".abandoned")
+_LISTING_S: Final = 45.0  # a fallback check lists a host 10 s after its leave, and a poll may come 30 s later
+_ROUNDING_S: Final = 2.0  # the start of a problem is in whole seconds
 
 _Peer = TypeVar("_Peer", PersistedMember, PersistedTombstone)
 
@@ -48,6 +54,9 @@ def upgrade_snapshot(snapshot: Snapshot, own_name: str) -> Snapshot:
         displaced=tuple(map(_parse_record_again, snapshot.displaced)),
         history=tuple(map(_add_failing_checks, snapshot.history)),
     )
+    if (state := snapshot.check_state) and state.awaited is None:
+        awaited = frozenset(_find_awaited_hosts(state, snapshot.tombstones))
+        snapshot = replace(snapshot, check_state=replace(state, awaited=awaited))
     return _identify_hosts_by_name(snapshot, own_name) if snapshot.forgotten is None else snapshot
 
 
@@ -63,11 +72,29 @@ def origin_of(snapshot: Snapshot) -> Origin:
 
 
 def _parse_record_again(peer: _Peer) -> _Peer:
-    """Take a record from its signed line, if the writer may have omitted or not understood some of that."""
-    record = peer.record
-    if record and (record.health_failure or any(tag.startswith("gossipd.") for tag in record.tags)):
+    """Take a record from its signed line, because the writer may have omitted or ignored some of that."""
+    if record := peer.record:
         return replace(peer, record=parse_record(record.line) or record)
     return peer
+
+
+def _find_awaited_hosts(
+    state: CheckState, tombstones: Sequence[PersistedTombstone]
+) -> Iterator[tuple[str, Address]]:
+    """Yield each `service_fallback` problem with the hosts that it was probably announced for.
+
+    Those left just before the problem began, or have a problem of their own for the same service. Any other
+    host may have been shut down with its application, and must not keep the problem open. `TroubleFinder`
+    drops the hosts that the service does not select.
+    """
+    announced = {each.name for each in state.problems}
+    left = [each for each in tombstones if each.state is MemberState.LEFT]
+    for problem, host in product(state.problems, left):
+        parsed = parse_problem_name(problem.name)
+        if parsed and parsed.kind == "service_fallback" and host.record:
+            own_problem = name_problem(parsed.kind, f"{parsed.subject} on {host.record.name or host.address}")
+            if own_problem in announced or -_ROUNDING_S <= problem.since - host.since <= _LISTING_S:
+                yield problem.name, host.address
 
 
 def _add_failing_checks(entry: HistoryEntry) -> HistoryEntry:
@@ -108,7 +135,9 @@ def import_check_state(snapshot: Snapshot, directory: Path) -> Snapshot:
     """
     starting, abandoned = (directory / f"{snapshot.address.file_name}{each}" for each in CHECK_STATE_SUFFIXES)
     if snapshot.check_state is None:
-        state = CheckState(_read_starting(starting, snapshot), _read_abandoned(abandoned))
+        state = CheckState(
+            _read_starting(starting, snapshot), _read_abandoned(abandoned), awaited=frozenset()
+        )
         return replace(snapshot, check_state=state)
     with suppress(OSError):
         for path in filter(Path.exists, (starting, abandoned)):

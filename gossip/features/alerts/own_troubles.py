@@ -79,7 +79,7 @@ class TroubleFinder:
         self._of_services: list[Trouble] = []
         saved = node.check_state
         announced = {each.name for each in saved.problems}
-        self._awaited = {(name, host) for name, host in saved.awaited if name in announced}
+        self._awaited = {(name, host) for name, host in saved.awaited or () if name in announced}
 
     @property
     def awaited(self) -> frozenset[tuple[str, Address]]:

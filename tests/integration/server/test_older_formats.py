@@ -11,7 +11,9 @@ from gossip.server.older_formats import CHECK_STATE_SUFFIXES
 from tests.support.peers import ON_LOOPBACK, free_addresses
 
 pytestmark = ON_LOOPBACK
-STATE = CheckState(frozenset(["web", "db"]), {"10.0.0.3:5001": frozenset(["00112233aabbccdd"])})
+STATE = CheckState(
+    frozenset(["web", "db"]), {"10.0.0.3:5001": frozenset(["00112233aabbccdd"])}, awaited=frozenset()
+)
 
 
 @pytest.fixture
@@ -42,7 +44,7 @@ def test_the_state_survives_a_move_and_a_crash_just_after_the_import(start, tmp_
 def test_a_clone_sets_the_files_aside(start, tmp_path, address):
     image = shutil.copytree(tmp_path, tmp_path / "image")
     node = start(address._replace(host="127.0.0.2"), name="clone", data_dir=str(image))
-    assert node.daemon.check_state == CheckState()
+    assert node.daemon.check_state == CheckState(awaited=frozenset())
     assert list_suffixes(image / "copied-1") == [".abandoned", ".json", ".starting"]
 
 
@@ -51,7 +53,7 @@ def test_a_clone_sets_the_files_aside(start, tmp_path, address):
 def test_a_damaged_file_counts_as_empty(start, tmp_path, address, damaged, intact, content):
     (tmp_path / f"{address.file_name}.{damaged}").write_bytes(content)
     node = start(address, name="lb", data_dir=str(tmp_path))
-    assert node.daemon.check_state == CheckState(**{intact: getattr(STATE, intact)})
+    assert node.daemon.check_state == CheckState(**{intact: getattr(STATE, intact)}, awaited=frozenset())
 
 
 def test_the_files_are_deleted_once_the_snapshot_has_their_state(start, tmp_path, address):

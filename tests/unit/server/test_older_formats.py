@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.core.host import HostIdentity
+from gossip.core.snapshot import CheckState
 from gossip.core.views.models import HistoryEntry
 from gossip.core.wire.health_tags import FailingCheck, HealthFailure
 from gossip.server.older_formats import upgrade_snapshot
@@ -22,6 +23,41 @@ def test_a_members_health_comes_from_its_signed_line(has_check):
     (member,) = snapshot.members
     reduced = member.record._replace(health_failure=HealthFailure(9, ""))
     assert upgrade_snapshot(replace(snapshot, members=(replace(member, record=reduced),)), "") == snapshot
+
+
+def test_a_health_field_that_the_writer_ignored_is_read():
+    world = NodeHarness()
+    other = NodeHarness(own=A)
+    other.node.set_tags({"a": "x" * 248, "b": "y" * 248}, other.now)
+    other.node.drain("kernel", other.now)
+    world.connect_and_reply(A, other.node.local_record)
+    snapshot = world.node.snapshot(world.now)
+    (member,) = snapshot.members
+    reduced = replace(member, record=member.record._replace(health_failure=None))
+    (upgraded,) = upgrade_snapshot(replace(snapshot, members=(reduced,)), "").members
+    assert upgraded.record.health_failure.drained == "kernel"
+
+
+@pytest.mark.parametrize(
+    ("began_after_s", "further", "saved", "is_awaited"),
+    [
+        (10, "web-9", None, True),
+        (10, "web-9", frozenset(), False),
+        (3600, "web-9", None, False),
+        (-3600, "web-9", None, False),
+        (-3600, "web-1", None, True),
+    ],
+)
+def test_a_fallback_problem_awaits_the_host_that_caused_it(began_after_s, further, saved, is_awaited):
+    world = NodeHarness()
+    world.connect_and_reply(A, world.record(A, name="web-1"))
+    world.connect_and_reply(A, world.record(A, age_s=0, name="web-1", leaving=True))
+    snapshot = world.node.snapshot(world.now)
+    since = int(snapshot.tombstones[0].since) + began_after_s
+    name = "gossipd:service_fallback:shop"
+    problems = (FailingCheck(name, since, "", ()), FailingCheck(f"{name} on {further}", since, "", ()))
+    older = replace(snapshot, check_state=CheckState(problems=problems, awaited=saved))
+    assert ((name, A) in upgrade_snapshot(older, "").check_state.awaited) == is_awaited
 
 
 def test_the_failing_checks_in_the_history_come_from_their_summary():
