@@ -38,6 +38,8 @@ _POLL_S = 0.25
 _LAUNCHER = re.compile(
     r"(.*/)?(env|sudo|nice|timeout|flock|(ba|da|k|z)?sh|(python|perl|ruby|node|php)[\d.]*)"
 )
+_SCRIPT = re.compile(r"[\w./~-]+\.(sh|bash|py|pl|rb|js|php)|[\w./~-]*/s?bin/[\w.-]+")
+_INLINE_OPTION = re.compile(r"-[a-z]*c")
 
 
 class HookNode(Protocol):
@@ -238,16 +240,19 @@ class Hooks:
 
 
 def _find_program(hook: Hook) -> tuple[str, ...]:
-    """Return the words of a hook that say what runs, without that program's arguments.
+    """Return the program of a hook, and the script behind a launcher if a word clearly names one.
 
-    The events that were queued for `sh deploy.sh` must not go to `sh rollback.sh`. So after a launcher, the
-    words count up to the first that looks like a file.
+    The events that were queued for `sh deploy.sh` must not go to `sh rollback.sh`. But a wrong guess loses
+    events, so any other word counts as an argument: a lock file, a URL, and the inline script of `sh -c`.
     """
-    for count, word in enumerate(hook.program, 1):
-        is_file = bool(re.fullmatch(r"[^-=][^=]*", word) and re.search(r"/|\.[a-z]", word))
-        if (count == 1 or is_file) and not _LAUNCHER.fullmatch(word):
-            return hook.program[:count]
-    return hook.program
+    program, *arguments = hook.program
+    if _LAUNCHER.fullmatch(program):
+        for word in arguments:
+            if _INLINE_OPTION.fullmatch(word):
+                break
+            if _SCRIPT.fullmatch(word) and not _LAUNCHER.fullmatch(word):
+                return program, word
+    return (program,)
 
 
 def _select_member_hooks(hooks: Mapping[str, Hook]) -> dict[str, Hook]:
