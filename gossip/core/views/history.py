@@ -71,6 +71,7 @@ class History:
         self._log: MemberLog[HostId, HistoryEntry] = MemberLog()
         self._healthy_since: dict[HostId, float] = {}
         self._departed: set[HostId] = set()  # the former members that have entries
+        self._routine: dict[HostId, Mapping[int, HistoryEntry]] = {}  # see `_index_routine`
         for entry in restored:
             self._add(entry)
 
@@ -223,6 +224,8 @@ class History:
         self._departed.discard(host.address)
         if host in self._log.by_member:
             self._departed.add(host)
+        self._index_routine(host.address)
+        self._index_routine(host)
 
     def _get_name(self, member: HostId) -> str:
         """Return a member's name from its record, or else from its last entry, or ""."""
@@ -277,13 +280,18 @@ class History:
         elif new.kind not in _REPUTATION_KINDS:
             self._departed.discard(new.host_id)
         self._log.append(new.host_id, new)
+        if _is_routine(new):
+            self._routine.pop(new.host_id, None)  # so that hosts with older routine entries lose them first
+        self._index_routine(new.host_id)
         self.revision += 1
         self._enforce_limits(new)
 
     def _enforce_limits(self, new: HistoryEntry) -> None:
         """Drop entries that exceed the size and age limits now that `new` was added."""
-        if len(self._log.entries_for(new.host_id)) > _MAX_ENTRIES_PER_MEMBER:
-            self._drop_most_frequent(_prefer_routine(self._log.entries_for(new.host_id)))
+        entries = self._log.entries_for(new.host_id)
+        if len(entries) > _MAX_ENTRIES_PER_MEMBER:
+            routine = self._routine.get(new.host_id, {})
+            self._drop_most_frequent(routine if len(routine) > _ROUTINE_SHARE * len(entries) else entries)
         if len(self._log.entries) > MAX_HISTORY_ENTRIES:
             self._drop_most_frequent(self._find_oldest_departed(new.at) or self._find_busiest())
         expired = takewhile(lambda item: item[1].at < new.at - DAY_S, self._log.entries.items())
@@ -319,12 +327,14 @@ class History:
         return None
 
     def _find_busiest(self) -> Mapping[int, HistoryEntry]:
-        """Return what may be cut of the member that has the most of it."""
-        expendable = _prefer_routine(self._log.entries)
-        if expendable is self._log.entries:
-            return max(self._log.by_member.values(), key=len)
-        ((busiest, _),) = Counter(entry.member for entry in expendable.values()).most_common(1)
-        return {entry_id: entry for entry_id, entry in expendable.items() if entry.member == busiest}
+        """Return what may be cut of the member that has the most of it.
+
+        Routine entries go first, down to their share. One deploy to 125 hosts fills the log. A host that has
+        also crashed three times is then the busiest, and would lose the very entries that an operator needs.
+        """
+        if sum(map(len, self._routine.values())) > _ROUTINE_SHARE * len(self._log.entries):
+            return max(self._routine.values(), key=len)
+        return max(self._log.by_member.values(), key=len)
 
     def _drop_most_frequent(self, entries: Mapping[int, HistoryEntry]) -> None:
         """Drop the oldest of these entries of the most frequent kind, so rare kinds survive."""
@@ -336,22 +346,29 @@ class History:
         self._log.remove(host, entry_id)
         if host not in self._log.by_member:
             self._departed.discard(host)
+        self._index_routine(host)
+
+    def _index_routine(self, host: HostId) -> None:
+        """Note which entries of a host are routine, so that an eviction need not examine the whole log.
+
+        A leave or a drain is routine only once it has ended. Until then, it explains why the host is absent.
+        """
+        entries = self._log.entries_for(host)
+        routine = {entry_id: entry for entry_id, entry in entries.items() if _is_routine(entry)}
+        if host in self._departed:
+            routine.pop(_find_departure(entries), None)
+        health = [entry_id for entry_id, entry in entries.items() if entry.kind in ("ill", "well")]
+        if health and entries[health[-1]].drained is not None:
+            routine.pop(health[-1], None)
+        if routine:
+            self._routine[host] = routine
+        else:
+            self._routine.pop(host, None)
 
 
-def _prefer_routine(entries: Mapping[int, HistoryEntry]) -> Mapping[int, HistoryEntry]:
-    """Return the routine entries if they exceed their share, and otherwise `entries`.
-
-    One deploy to 125 hosts fills the log. A host that has also crashed three times is then the busiest, and
-    would lose the very entries that an operator will look for.
-    """
-    routine = {
-        entry_id: entry
-        for entry_id, entry in entries.items()
-        if entry.kind in _ROUTINE_KINDS
-        or entry.drained is not None
-        or (entry.undrained and not entry.failing)
-    }
-    return routine if len(routine) > _ROUTINE_SHARE * len(entries) else entries
+def _is_routine(entry: HistoryEntry) -> bool:
+    is_undrain = entry.undrained and not entry.failing
+    return entry.kind in _ROUTINE_KINDS or entry.drained is not None or is_undrain
 
 
 def _find_departure(entries: Mapping[int, HistoryEntry]) -> int:

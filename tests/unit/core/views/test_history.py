@@ -261,6 +261,16 @@ def test_deploys_do_not_evict_failures(hosts, deploys) -> None:
     assert len([*history]) == (MAX_HISTORY_ENTRIES if hosts else 100)
 
 
+def test_a_leave_and_a_drain_that_have_not_ended_outlast_deploys() -> None:
+    history, _ = make_history()
+    history.handle_event(changes.departed(A, "left"), BEGAN)
+    history.handle_event(ev.MemberUnhealthy(B, "drained", 0, drained="disk"), BEGAN)
+    unended = [*history]
+    for port in range(1000):
+        deploy(history, Address("10.0.0.3", port + 1), BEGAN + 100)
+    assert [*history][:2] == unended
+
+
 def test_failures_leave_room_for_a_later_deploy() -> None:
     history, _ = make_history()
     for port in range(MAX_HISTORY_ENTRIES):
