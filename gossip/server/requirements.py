@@ -185,7 +185,10 @@ def _storage_problem(text: str, key: str, settings: Settings) -> str:
     if key == "log.spool_dir":
         spools = [directory]
     else:
-        own = advertised_address(settings)
+        try:
+            own = advertised_address(settings)
+        except ValueError:  # the fault of another setting, which has its own message
+            return ""
         snapshot = find_snapshot(directory, own)
         if snapshot and (problem := describe_newer_snapshot(snapshot)):
             return problem

@@ -52,3 +52,10 @@ def test_a_start_and_check_config_refuse_a_newer_format(
         assert refused.wait_exit() != 0
         assert re.search(f"data/.* has {found}, .*install the later release", refused.stderr)
         assert read_files(tmp_path / "data") == before
+
+
+def test_a_missing_address_is_no_fault_of_the_data_directory(spawn):
+    refused = spawn(Process, "--check-config", "--listen", "0.0.0.0:5001", *settings(node__data_dir="data"))
+    assert refused.wait_exit() != 0
+    assert "node.advertise" in refused.stderr
+    assert "node.data_dir" not in refused.stderr
