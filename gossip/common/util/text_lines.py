@@ -9,6 +9,7 @@ from __future__ import annotations
 import codecs
 import errno
 import os
+import re
 import stat
 import sys
 import zlib
@@ -23,6 +24,8 @@ from gossip.core.text import format_size
 
 LINE_MAX: Final = 1 << 20
 _ENDLESS_BYTES: Final = 64 << 20  # a line in a pipe, or a device, that is longer is taken to have no end
+# A crash can leave one run of zero bytes in a line. UTF-16 has many, and archives have control characters.
+_CUT_LINE: Final = re.compile(rb"[ -~][^\0-\x08\x0e-\x1a]*\0+[^\0-\x08\x0e-\x1a]*")
 _MODULES_BY_SUFFIX: Final = {".gz": "gzip", ".xz": "lzma", ".bz2": "bz2"}  # a Python may lack the last two
 
 
@@ -45,7 +48,7 @@ def read_lines(path: str, limit: int, max_line_bytes: int = LINE_MAX) -> Iterato
             batches = split_chunks(_decompress(file, path, limit), max_line_bytes, endless_bytes)
             for index, line in enumerate(line for lines, _ in batches for line in lines):
                 # UTF-16, or an archive without its suffix, would be skipped as other programs' lines.
-                if index == 0 and line and b"\0" in line:
+                if index == 0 and line and b"\0" in line and not _CUT_LINE.fullmatch(line):
                     raise UnreadableError(NOT_UTF8)
                 yield line
 

@@ -34,6 +34,12 @@ def test_an_archive_without_its_suffix_or_utf16_is_refused(data: bytes, tmp_path
         list(read_lines(str(tmp_path / "log"), 1000))
 
 
+@pytest.mark.parametrize("first", [b'{"ts":"20' + bytes(500) + b"{}", b'{"name":"K\xc3\0'])
+def test_a_first_line_that_a_crash_has_cut_is_no_error(first: bytes, tmp_path: Path) -> None:
+    (tmp_path / "log").write_bytes(first + b"\n{}\n")
+    assert list(read_lines(str(tmp_path / "log"), 1000)) == [first, b"{}"]
+
+
 @pytest.mark.parametrize("name", ["log.gz", "log.xz", "log.bz2"])
 def test_a_suffix_that_does_not_fit_is_an_error(name: str, tmp_path: Path) -> None:
     (tmp_path / name).write_bytes(b"plain text, and enough of it\n")
