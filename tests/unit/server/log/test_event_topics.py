@@ -21,6 +21,9 @@ from gossip.server.log.event_topics import TOPICS, Topic, find_topic
         ("join", "member_added"),
         ("failed join", "join_failed"),
         ("lost logs", "spool_dropped"),
+        ("sinks", "shipping_failed"),
+        ("secret", "tls_refused"),
+        ("retire", "member_unblocked"),
     ],
 )
 def test_a_word_of_a_topic_explains_its_events(word: str, event: str) -> None:
