@@ -21,7 +21,6 @@ from gossip.common.util.terminal import flush_output, print_error
 from gossip.core.snapshot import Snapshot
 from gossip.core.views.models import filter_former_members
 from gossip.core.wire.address import Address
-from gossip.process.address_choice import AddressChoice
 from gossip.server.daemon import Daemon
 from gossip.server.log.daemon_events import AddressOutdated, ConfigWarning
 from gossip.server.log.queued_stream import queue_standard_error
@@ -57,6 +56,8 @@ class AddressWatch:
             gevent.spawn(self._watch, daemon, rule)
 
     def _watch(self, daemon: Daemon, rule: ListenRule) -> None:
+        from gossip.process.address_choice import AddressChoice  # a node with a fixed IP does not need it
+
         own = Address.parse(daemon.config.current.node.listen) if rule.selector else daemon.address
         choice = AddressChoice(rule, own.host, self._former_ip, partial(_list_member_ips, daemon))
         self._environment[_FORMER_IP] = own.host

@@ -56,7 +56,7 @@ MODULES = {
     "gossip.features": "",
     "gossip.features.alerts": "announcer own_troubles",
     "gossip.process": """
-        address_choice address_watch banner hangup log_reload log_status network_wait parent run wiring
+        address_watch banner hangup log_reload log_status network_wait parent run wiring
     """,
     "gossip.server": """
         api check_config daemon drain_file feature_set overrides reload reload_steps

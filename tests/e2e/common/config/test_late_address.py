@@ -56,7 +56,7 @@ MOVING_NODE = """
 import os, pkgutil, signal, sys
 import gossipd
 gossipd.patch()
-from gossip.process import address_watch
+from gossip.process import address_choice, address_watch
 
 step, marker = sys.argv.pop(1), sys.argv.pop(1)
 if os.path.exists(marker):
@@ -66,7 +66,7 @@ owner_name, _, name = step.rpartition(".")
 owner = pkgutil.resolve_name(owner_name)
 function = getattr(owner, name)
 setattr(owner, name, lambda *args: (os.kill(os.getpid(), signal.SIGTERM), function(*args))[1])
-address_watch.AddressChoice.find_better_ip = lambda *_, **__: "127.0.0.2"
+address_choice.AddressChoice.find_better_ip = lambda *_, **__: "127.0.0.2"
 address_watch._POLL_S = 0.01
 sys.exit(gossipd.run())
 """
