@@ -278,7 +278,7 @@ def _open_features(
     wiring.open_programs(daemon, settings)
     if http := wiring.open_http(daemon, settings, log, router, open_site):
         settings = with_values(settings, [("http.listen", http.address)])
-    wiring.load_service_reports(daemon, settings)
+    wiring.load_feature_code(daemon, settings)
     wiring.open_dns(daemon, settings, log)
     wiring.open_control_socket(daemon, settings, log, is_required=until_eof)
     wiring.open_systemd_notifier(daemon, log)

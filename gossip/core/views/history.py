@@ -352,6 +352,7 @@ class History:
         """Note which entries of a host are routine, so that an eviction need not examine the whole log.
 
         A leave or a drain is routine only once it has ended. Until then, it explains why the host is absent.
+        An undrain is not routine if it ends a failure, which would otherwise seem to last.
         """
         entries = self._log.entries_for(host)
         routine = {entry_id: entry for entry_id, entry in entries.items() if _is_routine(entry)}
@@ -360,6 +361,13 @@ class History:
         health = [entry_id for entry_id, entry in entries.items() if entry.kind in ("ill", "well")]
         if health and entries[health[-1]].drained is not None:
             routine.pop(health[-1], None)
+        has_open_failure = False
+        for entry_id in health:
+            if entries[entry_id].kind == "well" and has_open_failure:
+                routine.pop(entry_id, None)
+                has_open_failure = False
+            elif entries[entry_id].kind == "ill" and not _is_routine(entries[entry_id]):
+                has_open_failure = True
         if routine:
             self._routine[host] = routine
         else:

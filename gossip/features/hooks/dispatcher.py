@@ -251,7 +251,7 @@ def _find_program(hook: Hook) -> tuple[str, ...]:
             if _INLINE_OPTION.fullmatch(word):
                 break
             if _SCRIPT.fullmatch(word) and not _LAUNCHER.fullmatch(word):
-                return program, word
+                return program, word.rpartition("/")[2]  # another path may lead to the same script
     return (program,)
 
 

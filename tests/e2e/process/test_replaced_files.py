@@ -63,6 +63,28 @@ def test_what_precedes_a_restart_still_works(upgraded: Upgraded, spawn: Spawn) -
     assert node.popen.wait() == 0
 
 
+@pytest.mark.parametrize(
+    "setting",
+    [
+        'checks.disk = "exec:true"',
+        'hooks.run = ["true"]',
+        'notify.urls = ["exec:true"]',
+        'services.web.tags.role = "web"',
+        'gossip.allow = ["127.0.0.0/8"]',
+    ],
+)
+def test_a_reload_that_needs_more_code_changes_nothing(
+    upgraded: Upgraded, tmp_path: Path, setting: str
+) -> None:
+    node, client = upgraded
+    (tmp_path / "node.toml").write_text(f'tags.zone = "b"\n{setting}')
+    outcome = client.request(do="run", line="reload")
+    assert not outcome["ok"] and RESTART_HINT in " ".join(outcome["lines"]), outcome
+    assert "zone" not in str(client.request(do="run", line="set --changed --json")["lines"])
+    assert client.request(do="run", line="stop")["ok"]
+    assert node.popen.wait() == 0
+
+
 def test_the_rest_asks_for_a_restart(upgraded: Upgraded, tmp_path: Path) -> None:
     node, client = upgraded
     (tmp_path / "node.toml").write_text('log.sinks = ["file:events.log"]')
