@@ -159,6 +159,8 @@ class LocalNode:
         "after 3 ms", or a plugin's "| time=0.31s".
         """
         health = self.health_failure
+        if health == self._announced_health:  # usually so, and hundreds of checks may report at once
+            return False
         if _list_verdicts(health) != _list_verdicts(self._announced_health):
             self._reason_limit = CauseLimit()
             self._figure_limit = CauseLimit()

@@ -103,8 +103,7 @@ def select_members(
     selector, conditions = _parse_member_selection(hosts, words)
     found = _filter_by_health(selector.select(hosts, allow_parts=True), conditions)
     others = _find_conditions(hosts, parse_selector(words))
-    is_understood = STATE_WORDS.issuperset(others) and not selector.tags  # a value may be half typed
-    if found or is_understood or not HEALTHY_WORDS.isdisjoint(others):
+    if found or STATE_WORDS.issuperset(others) or not HEALTHY_WORDS.isdisjoint(others):
         return found
     for word in map(normalize_text, words):
         if word in STATE_WORDS:

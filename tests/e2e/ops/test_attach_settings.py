@@ -27,7 +27,7 @@ def test_attach_uses_the_history_file_and_keys_of_the_node(spawn, tmp_path):
 
 
 def test_only_a_node_of_the_same_user_chooses_the_file():
-    client = Mock(hello={}, directory="/srv")
+    client = Mock(hello={"keeps_history": True}, directory="/srv")
     client.request.return_value = {"ok": True, "lines": ['[{"setting": "shell.history", "value": "h"}]']}
     own = ShellSettings(history="own", keys="vi", complete_while_typing=False)
     assert _adopt_shell_settings(client, own) == ShellSettings("/srv/h", "vi", complete_while_typing=False)

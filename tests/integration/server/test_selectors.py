@@ -490,7 +490,7 @@ def test_watch_searches_the_text_of_rows_if_unknown_words_select_nobody():
     assert watch("postgres", node) == "db-1 web-1"
     assert watch("eu-west", node) == watch("postgres eu", node) == watch("web postgres", node) == "web-1"
     assert watch("postgres dead", node) == "db-1"
-    assert watch("zone=eu", node) == "web-1"
+    assert (watch("zone=eu*", node), watch("zone=eu", node)) == ("web-1", "")  # as in `roll`
     assert watch("mysql", node) == watch("eu-west dead", node) == ""
 
 

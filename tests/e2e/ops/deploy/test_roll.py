@@ -170,7 +170,7 @@ def test_roll_finds_its_own_node_at_the_given_path(
 
 
 def test_a_wrong_path_does_not_lead_to_the_service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(member_list.sockets, "may_use_service", lambda: True)
+    monkeypatch.setattr(member_list.targets, "may_use_service", lambda: True)
     monkeypatch.setattr(member_list, "SERVICE_SOCKET", tmp_path / "service")
     assert member_list.connect_local_node(str(tmp_path / "service"), may_change=False) is None  # needs sudo
     with pytest.raises(member_list.SocketError, match="typo"):

@@ -13,7 +13,7 @@ from gossip.core.host import DisplacedHost
 from gossip.core.membership.feed import HostChange
 from gossip.core.states import Cause
 from gossip.core.views.history import DAY_S, MAX_HISTORY_ENTRIES, History
-from gossip.core.views.models import HistoryEntry, MemberView
+from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from tests.support.core import changes
@@ -273,10 +273,9 @@ def test_a_leave_and_a_drain_that_have_not_ended_outlast_deploys() -> None:
 
 def test_a_failure_that_ended_during_a_drain_keeps_its_end() -> None:
     history, _ = make_history()
-    failing = {"disk": "full"}
-    history.append(HistoryEntry(BEGAN, "ill", A, failing=failing))
-    history.append(HistoryEntry(BEGAN + 60, "ill", A, drained="new disk"))
-    history.append(HistoryEntry(BEGAN + 90, "well", A, undrained=True))
+    history.handle_event(ev.MemberUnhealthy(A, "disk fails", 0, failing={"disk": "full"}), BEGAN)
+    history.handle_event(ev.MemberUnhealthy(A, "drained", 0, drained="new disk"), BEGAN + 60)
+    history.handle_event(ev.MemberHealthy(A, 90, undrained=True), BEGAN + 90)
     for port in range(1000):
         deploy(history, Address("10.0.0.3", port + 1), BEGAN + 100)
     assert [each.kind for each in history.entries_for(A)] == ["ill", "well"]
