@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from gossip.core.detection import failure_detector, indirect_probe
 from gossip.core.detection import refutation as refutation_rules
 from gossip.core.detection.failure_detector import FailureDetector
-from gossip.core.detection.indirect_probe import IndirectProbes
+from gossip.core.detection.indirect_probe import IndirectProbes, _Challenge
 from gossip.core.detection.refutation import Refutations, Verdict
 from gossip.core.effects import Instant, Output, Schedule, SendLines, SendRequest, Timer
 from gossip.core.membership.lifecycle import Membership
@@ -563,7 +563,7 @@ def _weaken(safeguard: str) -> AbstractContextManager[Any]:
             FailureDetector, "handle_probe_failure", return_value=Evidence.SUSPICION_TIMEOUT
         ),
         "NO_ACK_SIGNATURE": lambda: patch.object(indirect_probe, "verify_line", return_value=True),
-        "NO_NONCE_CHECK": lambda: patch.object(IndirectProbes, "_matches", return_value=True),
+        "NO_NONCE_CHECK": lambda: patch.object(_Challenge, "is_met_by", return_value=True),
         "NO_FRESH_NONCE": lambda: patch.object(
             indirect_probe, "blake2b", return_value=blake2b(digest_size=8)
         ),

@@ -11,7 +11,7 @@ import pytest
 from gossip.core import merge, snapshot
 from gossip.core.detection import indirect_probe, refutation
 from gossip.core.detection.failure_detector import AccusationQuota
-from gossip.core.detection.indirect_probe import IndirectProbes
+from gossip.core.detection.indirect_probe import _Challenge
 from gossip.core.detection.refutation import Refutations
 from gossip.core.dissemination.broadcast import Broadcaster
 from gossip.core.dissemination.requests import RequestScheduler
@@ -54,7 +54,7 @@ def test_the_search_finds_no_violation(seed: int) -> None:
 
 
 def test_a_node_that_accepts_replayed_acks_is_caught(monkeypatch, capsys):
-    monkeypatch.setattr(IndirectProbes, "_matches", lambda *_: True)
+    monkeypatch.setattr(_Challenge, "is_met_by", lambda *_: True)
     found = search.find_violation(2, search.generate_steps(2))
     assert found is not None and "after its death" in found.violation
     numbers = ",".join(str(step.number) for step in found.steps)
