@@ -169,6 +169,13 @@ def await_pending_pulls(environment: Environment, **_: object) -> None:
     environment.stop_timeout = options.stop_timeout or options.timeout_s + GRACE_S
 
 
+def restore_stop_timeout(environment: Environment, **_: object) -> None:
+    """Undo `await_pending_pulls` in a stopped worker, which would ignore its master for that long."""
+    options: Any = environment.parsed_options
+    if options.worker:
+        environment.stop_timeout = options.stop_timeout
+
+
 def send_last_report(environment: Environment, **_: object) -> None:
     """Make a worker report as soon as it has stopped. With `--autoquit`, its next report may be too late."""
     runner = environment.runner
@@ -223,6 +230,7 @@ events.test_start.add_listener(assign_weights)
 events.test_start.add_listener(await_pending_pulls)
 events.test_start.add_listener(_progress.begin)
 events.test_stopping.add_listener(_progress.end)
+events.test_stop.add_listener(restore_stop_timeout)
 events.test_stop.add_listener(send_last_report)
 events.test_stop.add_listener(await_last_reports)
 events.quitting.add_listener(set_exit_status)

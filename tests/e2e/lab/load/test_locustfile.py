@@ -195,6 +195,24 @@ print(sum(total.response_times.values()), total.last_request_timestamp)
     assert done.stdout.split() == [str(earlier_pulls + 1), "1.0" if is_backdated else "9.0"], done.stderr
 
 
+def test_a_worker_waits_for_pending_pulls_but_not_after_it_has_stopped() -> None:
+    program = """
+from locust import events
+from locust.argument_parser import get_parser
+from locust.env import Environment
+from gossip.lab.load import locustfile
+options = get_parser().parse_args(["--worker"])
+options.stop_timeout = 0  # Locust's main() converts the text
+environment = Environment(events=events, parsed_options=options)
+environment.create_local_runner()
+for event in (events.test_start, events.test_stopping, events.test_stop):
+    event.fire(environment=environment)
+    print(environment.stop_timeout > 0)
+"""
+    done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True)
+    assert done.stdout.split() == ["True", "True", "False"], done.stderr
+
+
 def read_first_row(table: str) -> dict[str, str]:
     """Return the cells of the first row in one of Locust's tables, by their headings."""
     head, _, row, *_ = table.replace("# ", "#").replace("|", " ").splitlines()
