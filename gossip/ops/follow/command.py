@@ -44,7 +44,7 @@ from gossip.ops.call import EXIT_NO_NODE, EXIT_OK, EXIT_REFUSED, EXIT_USAGE
 from gossip.ops.follow import OUTPUT_MAX, FollowError
 from gossip.ops.follow.exec_command import ExecError, FollowCommand
 from gossip.ops.follow.marker import PendingMarker, Stage
-from gossip.ops.follow.output_file import Permissions, adapt_to_user, read_permissions, write_file
+from gossip.ops.follow.output_file import Permissions, read_permissions, write_file
 from gossip.ops.follow.reporter import Reporter
 from gossip.ops.follow.undo_log import roll_back_unvalidated
 from gossip.ops.follow.unproven import UnprovenMark
@@ -252,7 +252,7 @@ class Follower:
         """A new release may lack the file, and the old release may be deleted before `follow` notices."""
         with suppress(OSError):
             if self._path is not None and (permissions := read_permissions(self._path)):
-                self._permissions = adapt_to_user(permissions)
+                self._permissions = permissions
 
     def stop(self, *_: object) -> None:
         """Signal handler: raise KeyboardInterrupt, but let an update in progress finish unless signalled

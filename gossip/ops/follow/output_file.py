@@ -5,17 +5,20 @@ from __future__ import annotations
 import errno
 import os
 import stat
+import struct
 from contextlib import suppress
 from pathlib import Path
 from secrets import token_hex
 from typing import NamedTuple
 
+from gossip.common.usage.arguments import print_warnings
 from gossip.common.util.atomic_file import replace_atomically
 
 # A file that cannot be replaced for one of these reasons may still be writable in place. EINVAL is for an
 # owner that has no ID in this container.
 _IN_PLACE_ERRNOS = (errno.EBUSY, errno.EROFS, errno.EACCES, errno.EPERM, errno.EINVAL, errno.ENOTSUP)
 _ACL = "system.posix_acl_access"
+_ACL_OWNING_GROUP = 0x04  # the tag of the entry `group::`
 _CONTENT_ATTRIBUTES = ("security.ima", "security.evm", "security.capability")  # void for another content
 
 
@@ -41,28 +44,20 @@ def read_permissions(file: Path | int) -> Permissions | None:
     return Permissions(status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode), attributes)
 
 
-def adapt_to_user(permissions: Permissions) -> Permissions:
-    """Return the permissions for a file's successor in another directory, which this user must create.
-
-    Only root can give a file away. A group that has the same rights as everyone else need not be kept.
-    """
-    if os.geteuid() == 0:
-        return permissions
-    is_group_special = (permissions.mode >> 3) & 0o7 != permissions.mode & 0o7
-    return permissions._replace(uid=-1, gid=permissions.gid if is_group_special else -1)
-
-
 def write_file(path: Path, data: bytes, permissions: Permissions | None = None) -> None:
     """Replace a file atomically, keeping its permissions. Raises OSError.
 
-    A new file gets `permissions`, or else those that the umask and the directory give it. A file is
-    overwritten in place if it cannot be replaced, such as a container's bind-mounted /etc/hosts, or if this
-    user cannot give its permissions to a successor.
+    A new file gets `permissions`, as far as this user can give them, or else those that the umask and the
+    directory give it. A file is overwritten in place if it cannot be replaced, such as a container's
+    bind-mounted /etc/hosts, or if this user cannot give its permissions to a successor.
     """
     try:
-        permissions = read_permissions(path) or permissions
+        existing = read_permissions(path)
+        permissions = existing or permissions
         # Private at first, because a program that opens the file now could still read it after the chmod.
         with replace_atomically(path, _name_temporary(path), 0o600 if permissions else 0o666) as file:
+            if permissions and not existing:
+                permissions = _adapt_to_user(path, file.fileno(), permissions)
             if permissions:
                 _apply_permissions(file.fileno(), permissions)
             file.write(data)
@@ -72,6 +67,41 @@ def write_file(path: Path, data: bytes, permissions: Permissions | None = None) 
         with os.fdopen(os.open(path, os.O_WRONLY), "wb") as file:
             file.write(data)
             file.truncate()
+
+
+def _adapt_to_user(path: Path, fd: int, wanted: Permissions) -> Permissions:
+    """Return the permissions that this user can give the new file `fd`. Warn if a group loses its rights.
+
+    Only root can give a file away. Other users can assign their own groups, or keep that of a setgid
+    directory. Failing that, the file has the default group, which must not gain the rights of the wanted one.
+    """
+    with suppress(OSError):
+        os.chown(fd, -1, wanted.gid)
+        os.chown(fd, wanted.uid, -1)
+    created = os.stat(fd)
+    possible = wanted._replace(uid=created.st_uid, gid=created.st_gid)
+    if possible.gid == wanted.gid:
+        return possible
+    limited = _limit_group(possible)
+    if limited != possible:
+        warning = (
+            f"{path} was created without its former group (ID {wanted.gid}), which loses its rights; "
+            "restore them with chgrp and chmod, and add the user of `follow` to that group"
+        )
+        print_warnings([warning])
+    return limited
+
+
+def _limit_group(permissions: Permissions) -> Permissions:
+    """Return `permissions` with the rights of "other" for the owning group."""
+    other = permissions.mode & 0o7
+    if _ACL not in permissions.attributes:
+        return permissions._replace(mode=permissions.mode & ~0o070 | other << 3)
+    acl = bytearray(permissions.attributes[_ACL])
+    for offset in range(4, len(acl), 8):  # a version, then entries of tag, rights and ID
+        if struct.unpack_from("<H", acl, offset) == (_ACL_OWNING_GROUP,):
+            struct.pack_into("<H", acl, offset + 2, other)
+    return permissions._replace(attributes=permissions.attributes | {_ACL: bytes(acl)})
 
 
 def _apply_permissions(fd: int, wanted: Permissions) -> None:

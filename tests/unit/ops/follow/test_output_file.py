@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from gossip.ops.follow.output_file import read_permissions, write_file
+from gossip.ops.follow.output_file import Permissions, read_permissions, write_file
 from gossip.ops.follow.templates import Template
 from gossip.ops.follow.validation import RejectedError, Validator
 from tests.support.follow_bench import THREE, TWO, Bench, look
@@ -159,3 +159,33 @@ def test_a_retry_waits_for_the_new_releases_file(tmp_path, current, monkeypatch)
     monkeypatch.setattr("gossip.ops.follow.exec_command.monotonic", lambda: time.monotonic() + 3600)
     bench.show(look(THREE))
     assert set(re.split("(?=5001)", (tmp_path / "seen").read_text())) == {"", "5001,5002", "5001,5003"}
+
+
+@pytest.fixture
+def foreign_gid(monkeypatch):
+    """A group that this user cannot assign, as without root."""
+    gid = 54321
+
+    def chown(fd, uid, new_gid):
+        if new_gid == gid:
+            raise OSError(errno.EPERM, "refused")
+
+    monkeypatch.setattr(os, "chown", chown)
+    return gid
+
+
+@pytest.mark.parametrize(("before", "after"), [(0o640, 0o600), (0o664, 0o644), (0o644, 0o644)])
+def test_the_default_group_does_not_get_the_rights_of_a_lost_one(tmp_path, foreign_gid, capfd, before, after):
+    path = tmp_path / "out"
+    write_file(path, b"new", Permissions(os.geteuid(), foreign_gid, before, {}))
+    assert (path.read_text(), path.stat().st_mode & 0o777) == ("new", after)
+    assert ("without its former group" in capfd.readouterr().err) is (before != after)
+
+
+def test_the_users_in_an_acl_keep_their_rights_when_the_group_is_lost(path, foreign_gid):
+    readable_by_group = ACL.replace(struct.pack("<HHi", 0x04, 0, -1), struct.pack("<HHi", 0x04, 4, -1))
+    os.setxattr(path, ACCESS_ACL, readable_by_group)
+    permissions = read_permissions(path)._replace(gid=foreign_gid)
+    path.unlink()
+    write_file(path, b"new", permissions)
+    assert os.getxattr(path, ACCESS_ACL) == ACL
