@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import glob
 import os
 import random
 import re
@@ -64,7 +65,7 @@ def read_service_environment(target: InstallTarget, *, may_reload: bool) -> dict
             run_tool("systemctl", "daemon-reload")
         # A wrapper in ExecStart, such as a secret manager's, may add any variable. Otherwise only systemd's
         # own, such as CREDENTIALS_DIRECTORY, are missing from the probe.
-        has_wrapper = not re.match(r"\{ path=\S*/python[\d.]* ", _unit_property("ExecStart"))
+        has_wrapper = _has_wrapper()
         extra = {name: text for name, text in running.items() if has_wrapper or name.endswith("_DIRECTORY")}
     except (DeployError, ValueError):
         return None
@@ -77,7 +78,7 @@ def read_service_environment(target: InstallTarget, *, may_reload: bool) -> dict
 def read_restart_environment(pid: int) -> dict[str, str] | None:
     """Return the variables that the node `pid` would restart with, or None unless systemd can tell."""
     try:
-        if not has_systemd() or _unit_property("MainPID") != str(pid):
+        if not _is_service(pid) or _has_wrapper():
             return None
     except (DeployError, OSError):
         return None
@@ -86,13 +87,44 @@ def read_restart_environment(pid: int) -> dict[str, str] | None:
     return None if environment == read_environment(pid) else environment
 
 
+def find_missing_environment_files(pid: int) -> list[str]:
+    """Return each required `EnvironmentFile` that is missing, if the node `pid` is the system service."""
+    try:
+        files = _list_environment_files() if _is_service(pid) else []
+    except (DeployError, OSError):
+        return []
+    return [path for path in files if not path.startswith("-") and _is_missing(path)]
+
+
+def _is_missing(pattern: str) -> bool:
+    """Return whether no file matches `pattern`. A directory that only root can enter may have one."""
+    try:
+        os.stat(pattern)
+    except OSError as error:
+        return not isinstance(error, PermissionError) and not glob.glob(pattern)
+    return False
+
+
+def _is_service(pid: int) -> bool:
+    return has_systemd() and _unit_property("MainPID") == str(pid)
+
+
+def _has_wrapper() -> bool:
+    return not re.match(r"\{ path=\S*/python[\d.]* ", _unit_property("ExecStart"))
+
+
+def _list_environment_files() -> list[str]:
+    """Return the unit's values of `EnvironmentFile`, in which an optional file begins with "-"."""
+    files = re.findall(r"(.*) \(ignore_errors=(\w+)", _unit_property("EnvironmentFiles"))
+    return [f"-{path}" if is_optional == "yes" else path for path, is_optional in files]
+
+
 def _probe_environment() -> dict[str, str]:
     """Run `env` in a transient unit that gets the service's variables. Raises DeployError or OSError."""
     properties = [f"{name}={_unit_property(name)}" for name in ("User", "Environment")]
     # `systemctl show` quotes for a shell, which has two escapes that systemd does not read.
     properties = [re.sub(r"(\\\\)|\\([$`])", r"\1\2", each) for each in properties]
-    for path, is_optional in re.findall(r"(.*) \(ignore_errors=(\w+)", _unit_property("EnvironmentFiles")):
-        properties.append(f"EnvironmentFile={'-' if is_optional == 'yes' else ''}{path}")
+    properties += [f"EnvironmentFile={each}" for each in _list_environment_files()]
     # `--pipe` would need D-Bus, which minimal hosts lack.
     with tempfile.NamedTemporaryFile(dir=_SYSTEMD_RUNTIME_DIR.parent) as output:
         properties += ["Type=oneshot", f"StandardOutput=file:{output.name}"]

@@ -69,6 +69,7 @@ from gossip.ops.doctor.neighbour_table import check_neighbour_tables
 from gossip.ops.doctor.proxy_variables import adopt_proxy_variables
 from gossip.ops.doctor.settings_files import (
     describe_checked_files,
+    report_environment_files,
     report_files,
     report_unchecked_files,
     request_verdict,
@@ -380,6 +381,7 @@ def _run_tests(
         yield from _confirm_settings(settings, running, sources)
     if running is not None:
         yield from report_files(running.files, problems)
+        yield from report_environment_files(running.pid)
         if running.trial_save_error and not running.save_error:  # slow, but not hung
             yield Finding("note", "disk", running.trial_save_error, HUNG_DISK_REMEDY)
     reports = list[PeerReport]()

@@ -13,7 +13,7 @@ import msgspec
 
 from gossip.common.control.client import ControlClient, InvalidRequestError
 from gossip.core.text import printable
-from gossip.ops.deploy.systemd_unit import read_restart_environment
+from gossip.ops.deploy.systemd_unit import find_missing_environment_files, read_restart_environment
 from gossip.ops.doctor.findings import Finding, report_problem
 from gossip.server.api import FilesVerdict, Problem
 from gossip.server.problems.remedies import quote_command
@@ -47,6 +47,14 @@ def report_unchecked_files(named: Sequence[Path], verdict: FilesVerdict) -> Iter
         if file.resolve() not in checked:
             found = f"the running node does not read {printable(str(file))}, so that file was not checked"
             yield Finding("note", "settings", found, f"run {quote_command('--check-config --config FILE')}")
+
+
+def report_environment_files(pid: int) -> Iterator[Finding]:
+    """Fail for each missing file without which systemd would not start the node `pid` again."""
+    for path in find_missing_environment_files(pid):
+        found = f"a restart would fail, because the service's EnvironmentFile {printable(path)} is missing"
+        remedy = "restore the file, or remove its line with `systemctl edit gossipd`"
+        yield Finding("fail", "settings", found, remedy)
 
 
 def report_files(verdict: FilesVerdict, problems: Sequence[Problem]) -> Iterator[Finding]:
