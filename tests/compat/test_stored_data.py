@@ -79,6 +79,11 @@ def ask_json(node: Node, command: str) -> Any:
     return json.loads(node.ask(f"{command} --json")[0])
 
 
+def is_confirmed(node: Node, name: str) -> bool:
+    (row,) = ask_json(node, f"members {name}")
+    return row["status"] == "ok" and not row["unconfirmed"]
+
+
 def check_members(cluster: UpgradedCluster, node: Node) -> None:
     rows = {row["name"]: row for row in ask_json(node, "members")}
     assert (rows["web-1"]["state"], rows["web-1"]["tags"]) == (7, {"rack": "r7"})
@@ -144,7 +149,7 @@ def test_the_data_of_a_release_opens_whole(version: str, spawn: Spawn, tmp_path:
 
     peer = cluster.start("db-1")
     peer.wait_event("member_forgiven", member=node.address)
-    node.wait_event("member_forgiven", member=peer.address)
+    wait_until(lambda: is_confirmed(node, "db-1"), node.log)  # it may or may not have been declared dead
     assert not peer.events("key_changed") and not node.events("key_changed")
     if scenario.has_hook_state:
         wait_until(lambda: "member-failed db-2" in cluster.read_lines("runs"), node.log)
