@@ -33,6 +33,7 @@ _ROUNDS = 3
 _ROWS_SHOWN = 5
 _TIMEOUT_S = 120.0
 _QUERY_GAP_S = 0.004  # keeps the answers below the rate limit of UDP
+_TICK_S = 0.01
 _SETTLE_S = 1.2  # a node updates its alerts a second after a change
 _PING = dns.message.make_query(f"{NAME}.node.gossip", "A").to_wire()
 
@@ -156,15 +157,21 @@ def _list_actions(node: ScaleNode) -> dict[str, Callable[[], object]]:
 def _measure_action(node: ScaleNode, action: Callable[[], object]) -> Cost:
     """Run `action` alone for its cost and, if that is high, again among DNS queries for its pause."""
     node.change()
-    node_began_s = read_cpu_s(node.pid)
+    node_began_s = _read_settled_cpu_s(node)
     programs_began_s = _read_programs_cpu_s()
     action()
-    node_s = read_cpu_s(node.pid) - node_began_s
+    node_s = _read_settled_cpu_s(node) - node_began_s
     cpu_s = node_s + _read_programs_cpu_s() - programs_began_s
     if node_s < _PAUSE_FLOOR_S:
         return Cost(cpu_s, node_s)
     node.change()
     return Cost(cpu_s, _measure_pause(node, action).pause_s)
+
+
+def _read_settled_cpu_s(node: ScaleNode) -> float:
+    """Let the node fall asleep, and return its CPU time. The clock of a running process lags by a tick."""
+    sleep(_TICK_S)
+    return read_cpu_s(node.pid)
 
 
 def _read_programs_cpu_s() -> float:

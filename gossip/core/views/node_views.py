@@ -224,8 +224,8 @@ class NodeViews:
     def count_members(self) -> tuple[int, int]:
         """Return the number of members, including this node, and of those whose views have `failures`."""
         members = self._membership.table.members.values()
-        in_doubt = (each for each in members if each.state in (MemberState.SUSPECT, MemberState.RESTORED))
-        return 1 + len(members), sum(each.suspicion.failed_probes > 0 for each in in_doubt)
+        suspects = (each for each in members if each.state in (MemberState.SUSPECT, MemberState.RESTORED))
+        return 1 + len(members), sum(each.suspicion.failed_probes > 0 for each in suspects)
 
     def alert_senders(self, fingerprint: str) -> list[Address]:
         """Return this node, then the members that send alerts to the receiver with `fingerprint`."""
