@@ -256,7 +256,7 @@ class History:
             last = earlier[entry_id]
             if last.kind == "left" and new.kind == "back":
                 # It left and came back at once, so it was restarted: show one line, not two.
-                new = HistoryEntry(new.at, "restarted", new.member, name=new.name, after_s=new.after_s)
+                new = replace(new, kind="restarted")
                 self._log.remove(new.host_id, entry_id)
             elif (
                 new.kind == "restarted"

@@ -101,7 +101,7 @@ def _is_missing(pattern: str) -> bool:
     try:
         os.stat(pattern)
     except OSError as error:
-        return not isinstance(error, PermissionError) and not glob.glob(pattern)
+        return not isinstance(error, PermissionError) and not any(map(os.path.exists, glob.glob(pattern)))
     return False
 
 

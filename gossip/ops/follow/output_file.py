@@ -70,7 +70,7 @@ def write_file(path: Path, data: bytes, permissions: Permissions | None = None) 
 
 
 def _adapt_to_user(path: Path, fd: int, wanted: Permissions) -> Permissions:
-    """Return the permissions that this user can give the new file `fd`. Warn if a group loses its rights.
+    """Return the permissions that this user can give the new file `fd`. Warn if somebody loses rights.
 
     Only root can give a file away. Other users can assign their own groups, or keep that of a setgid
     directory. Failing that, the file has the default group, which must not gain the rights of the wanted one.
@@ -80,6 +80,9 @@ def _adapt_to_user(path: Path, fd: int, wanted: Permissions) -> Permissions:
         os.chown(fd, wanted.uid, -1)
     created = os.stat(fd)
     possible = wanted._replace(uid=created.st_uid, gid=created.st_gid)
+    if possible.uid != wanted.uid and (wanted.mode >> 6) & ~wanted.mode & 0o7:
+        warning = f"{path} was created without its former owner (ID {wanted.uid}); restore that with chown"
+        print_warnings([warning])
     if possible.gid == wanted.gid:
         return possible
     limited = _limit_group(possible)

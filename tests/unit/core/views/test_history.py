@@ -13,7 +13,7 @@ from gossip.core.host import DisplacedHost
 from gossip.core.membership.feed import HostChange
 from gossip.core.states import Cause
 from gossip.core.views.history import DAY_S, MAX_HISTORY_ENTRIES, History
-from gossip.core.views.models import MemberView
+from gossip.core.views.models import HistoryEntry, MemberView
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from tests.support.core import changes
@@ -279,6 +279,12 @@ def test_a_failure_that_ended_during_a_drain_keeps_its_end() -> None:
     for port in range(1000):
         deploy(history, Address("10.0.0.3", port + 1), BEGAN + 100)
     assert [each.kind for each in history.entries_for(A)] == ["ill", "well"]
+
+
+def test_a_displaced_hosts_saved_leave_and_return_can_be_restored() -> None:
+    saved = [HistoryEntry(BEGAN, kind, A, "web-1", displaced_as="web-1") for kind in ("left", "back")]
+    history, _ = make_history(restored=saved)
+    assert [(each.kind, each.displaced_as) for each in history] == [("restarted", "web-1")]
 
 
 def test_failures_leave_room_for_a_later_deploy() -> None:

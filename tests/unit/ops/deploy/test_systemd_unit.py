@@ -54,6 +54,7 @@ def test_the_variables_of_a_restart_are_unknown_with_a_wrapper(unit, monkeypatch
 
 def test_doctor_fails_for_a_missing_environment_file_that_the_service_requires(unit, tmp_path):
     (tmp_path / "a.env").touch()
+    (tmp_path / "deleted").symlink_to("nowhere")
     ignores_errors = {"a.env": "no", "*.env": "no", "optional": "yes", "deleted": "no"}
     unit["EnvironmentFiles"] = "\n".join(
         f"{tmp_path}/{name} (ignore_errors={answer})" for name, answer in ignores_errors.items()

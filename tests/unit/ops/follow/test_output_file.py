@@ -182,6 +182,16 @@ def test_the_default_group_does_not_get_the_rights_of_a_lost_one(tmp_path, forei
     assert ("without its former group" in capfd.readouterr().err) is (before != after)
 
 
+def test_a_new_file_that_loses_its_owner_is_reported(tmp_path, monkeypatch, capfd):
+    def chown(fd, uid, gid):
+        if uid not in (-1, os.geteuid()):
+            raise PermissionError
+
+    monkeypatch.setattr(os, "chown", chown)
+    write_file(tmp_path / "out", b"new", Permissions(os.geteuid() + 1, os.getegid(), 0o660, {}))
+    assert "without its former owner" in capfd.readouterr().err
+
+
 def test_the_users_in_an_acl_keep_their_rights_when_the_group_is_lost(path, foreign_gid):
     readable_by_group = ACL.replace(struct.pack("<HHi", 0x04, 0, -1), struct.pack("<HHi", 0x04, 4, -1))
     os.setxattr(path, ACCESS_ACL, readable_by_group)
