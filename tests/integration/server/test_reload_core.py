@@ -31,7 +31,7 @@ from tests.support.live_settings import LIVE, other_value, with_other_value
 _BY_CHANCE = {"_rng", "_tick_at", "_wake_at", "_signatures", "_by_network", "revision"}
 _START_TIMES = {"_run", "_wall_offset_s", "completeness", "_completeness"}
 # These refer to state that is held elsewhere in the node.
-_REFERENCES = {"views", "line_filter", "_neighbours", "_list_heard", "_lifecycle", "_find_reason"}
+_REFERENCES = {"views", "line_filter", "_neighbours", "_iter_neighbours", "_lifecycle", "_find_reason"}
 _LEFT_OUT = _BY_CHANCE | _START_TIMES | _REFERENCES
 
 
