@@ -117,7 +117,9 @@ def _measure_node(size: Size) -> dict[str, Cost]:
     """Return the cost of each activity, by its label. Of several rounds, the least disturbed one counts."""
     terminal.print_note(f"bench: {size} ...")
     with start_node(size) as (node, fleet_pid):
-        costs = {"joining": _measure_pause(node, partial(await_members, node))}
+        joining = _measure_pause(node, partial(await_members, node))
+        # A small cluster is mostly found before the first DNS answer, so count from the process's start.
+        costs = {"the start and the join": joining._replace(cpu_s=read_cpu_s(node.pid))}
         costs["a mass departure"] = _measure_pause(node, partial(make_history, node, fleet_pid))
         actions = _list_actions(node)
         rounds = [
