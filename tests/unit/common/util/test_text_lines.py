@@ -27,7 +27,9 @@ def test_the_suffix_chooses_the_decompression(name: str, tmp_path: Path) -> None
     assert list(read_lines(str(tmp_path / name), 1000)) == [b"BZh", b"\xf6\0"]
 
 
-@pytest.mark.parametrize("data", [gzip.compress(b"a\n"), "a\n".encode("utf-16"), "ab\n".encode("utf-16-be")])
+@pytest.mark.parametrize(
+    "data", [gzip.compress(b"a\n", mtime=0), "a\n".encode("utf-16"), "ab\n".encode("utf-16-be")]
+)
 def test_an_archive_without_its_suffix_or_utf16_is_refused(data: bytes, tmp_path: Path) -> None:
     (tmp_path / "log").write_bytes(data)
     with pytest.raises(UnreadableError, match="expected uncompressed text in UTF-8"):
