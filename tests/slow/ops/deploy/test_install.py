@@ -311,10 +311,22 @@ def test_systemd_finds_nothing_wrong_with_the_unit_and_enables_it(machine: Path,
     assert os.readlink(enabled) == layout.UNIT_FILE
 
 
+@pytest.fixture
+def installed(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> Path:
+    """A machine of the test's own, on which web-8 is installed with a secret."""
+    root = tmp_path / "machine"
+    root.mkdir()
+    make_machine(root)
+    (tmp_path / "cluster.secret").write_text(format_secrets([generate_secret()]))
+    run(root, f"install --name web-8 --secret {tmp_path}/cluster.secret", capfd)
+    return root
+
+
 def test_the_copy_runs_without_any_other_package(
-    machine: Path, tmp_path: Path, monkeypatch, tmp_path_factory
+    installed: Path, tmp_path: Path, monkeypatch, tmp_path_factory
 ) -> None:
     """Start it as the unit would, but inside a directory and on this test's ports."""
+    machine = installed
     unit = (machine / layout.UNIT_FILE[1:]).read_text()
     command = service.manual_start_commands(unit)[1].partition(" -- ")[2]
     for folder in ("opt", "etc", "var"):
@@ -342,7 +354,8 @@ def test_the_copy_runs_without_any_other_package(
         node.wait()
 
 
-def test_uninstall_keeps_the_data_unless_purging(machine: Path, capfd: pytest.CaptureFixture[str]) -> None:
+def test_uninstall_keeps_the_data_unless_purging(installed: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    machine = installed
     removed = run(machine, "uninstall", capfd)
     assert "removed /opt/gossipd/lib" in removed and removed[-1].startswith("kept /etc/gossipd and /var/lib")
     assert (machine / layout.SECRET_FILE[1:]).exists()
