@@ -48,6 +48,7 @@ from tools.race.systems import (
     gossipd_system,
     kinship_system,
     observed_by_all_at,
+    run_by_socket,
     serf_system,
 )
 from tools.race.table import (
@@ -183,7 +184,7 @@ def _measure_systems(args: argparse.Namespace, directory: Path) -> Iterator[Race
 
 
 def _run_all_scenarios(system: SystemUnderTest, size: int, args: argparse.Namespace) -> RaceResult:
-    """Measure a system's lifecycle and mass failures with `size` nodes, its shell, and its mass start."""
+    """Measure a system's lifecycle, mass failures and liars with `size` nodes, its shell and mass start."""
     measurements = dict(_run_lifecycle(system, size, args))
     for key, signum in (("half_killed", signal.SIGKILL), ("half_stopped", signal.SIGSTOP)):
         terminal.print_note(f"race: {system.name}, {signum.name} to half of {size} nodes ...")
@@ -192,6 +193,9 @@ def _run_all_scenarios(system: SystemUnderTest, size: int, args: argparse.Namesp
         ]
         measurements[key] = [dead_s for dead_s, _ in trials]
         measurements["mistakes"] = [sum(measurements["mistakes"]) + sum(mistakes for _, mistakes in trials)]
+    if system.can_lie:
+        terminal.print_note(f"race: {system.name}, a liar among {size} nodes ...")
+        measurements["lied"] = [measure_liar(system, size, Random()) for _ in range(args.deaths)]
     if system.shell_command is not None:
         measurements["shell_rss_mib"] = [measure_shell_memory(system.shell_command) / 2**20]
     if args.start:
@@ -265,6 +269,22 @@ def measure_mass_failure(
         sleep(_SETTLE_S + rest_s)
         _, dead_s = _time_failure_detection(cluster, signum, rng, victims=size // 2)
         return dead_s, cluster.count_false_positives()
+
+
+def measure_liar(system: SystemUnderTest, size: int, rng: Random) -> float:
+    """Start a cluster, let it settle, and make a random node lie.
+
+    Return the seconds until all others have blacklisted that node. Infinity means a timeout.
+    """
+    with temporary_cluster(system, size) as (cluster, addresses):
+        _form_cluster(cluster, addresses)
+        sleep(_SETTLE_S * (1 + rng.random()))  # so that the lie begins at any point between two pulls
+        liar = rng.choice(addresses)
+        others = cluster.nodes.keys() - {liar}
+        observations = cluster.observations[liar]
+        since = time()
+        cluster.start_lying(liar)
+        return cluster.wait(lambda: observed_by_all_at(observations, others, DEAD_EVENTS, since)) - since
 
 
 def measure_shell_memory(command: Callable[[str, Path], Sequence[str]]) -> int:
@@ -525,6 +545,9 @@ class RaceCluster:
 
     def set_state(self, address: str, state: int) -> None:
         self._system.set_state(address, self._file(address, "sock"), state)
+
+    def start_lying(self, address: str) -> None:
+        run_by_socket(self._file(address, "sock"), "Y")
 
     def usages(self) -> list[ProcessUsage]:
         """Return the resource usage of each running node."""

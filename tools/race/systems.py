@@ -78,14 +78,18 @@ class RaceError(Exception):
     """The benchmark cannot continue. The message is one line for the user."""
 
 
-def _set_state_by_socket(address: str, control: Path, state: int) -> None:
-    """Send `state N` to a node's control socket, and wait for the outcome or EOF."""
+def run_by_socket(control: Path, line: str) -> None:
+    """Send a command to a node's control socket, and wait for the outcome or EOF."""
     with socket(AF_UNIX) as sock:
         sock.settimeout(_REPLY_TIMEOUT_S)
         sock.connect(str(control))
-        sock.sendall(b'{"do":"run","id":1,"line":"state %d"}\n' % state)
+        sock.sendall(b'{"do":"run","id":1,"line":"%s"}\n' % line.encode())
         while (reply := sock.recv(65_536)) and b'"outcome"' not in reply:
             pass
+
+
+def _set_state_by_socket(address: str, control: Path, state: int) -> None:
+    run_by_socket(control, f"state {state}")
 
 
 class SystemUnderTest(NamedTuple):
@@ -96,6 +100,7 @@ class SystemUnderTest(NamedTuple):
     set_state: changes a node's state, given its address and control socket.
     parse_log: parses log lines, given the node's address and the current time (for logs without exact times).
     logs_suspicions: whether the log reports suspected members.
+    can_lie: whether the command `Y` makes a node lie.
     limit_index: which of a row's limits applies: 0 in plaintext, 1 with TLS, None for other programs.
     shell_command: returns the command line of a node with an interactive shell, given address and socket.
     mass_start_options: further arguments of a node in the mass start.
@@ -109,6 +114,7 @@ class SystemUnderTest(NamedTuple):
     set_state: Callable[[str, Path, int], None] = _set_state_by_socket
     parse_log: Callable[[str, Iterable[bytes], float], Iterator[Observation]] = parse_gossipd_log
     logs_suspicions: bool = True
+    can_lie: bool = False
     limit_index: int | None = None
     shell_command: Callable[[str, Path], Sequence[str]] | None = None
     mass_start_options: Sequence[str] = ()
@@ -131,6 +137,7 @@ def gossipd_system(mode: str = "plaintext", options: Sequence[str] = ()) -> Syst
         f"gossipd{MODES[mode]}",
         partial(node_command, options=options),
         size,
+        can_lie=True,
         limit_index=int(mode != "plaintext"),
         shell_command=shell_command,
         mass_start_options=("--set", "log.repeat_window_s=0"),  # so that every failed request is logged

@@ -58,6 +58,7 @@ _LIFECYCLE_ROWS: Final = {
     "stopped": RaceRow("frozen process: declared dead by all nodes"),
     "half_killed": RaceRow("half of the nodes killed at once: all declared dead"),
     "half_stopped": RaceRow("half of the nodes frozen at once: all declared dead"),
+    "lied": RaceRow("a liar: blacklisted by all nodes", limits=(60, 60)),
     "cpu": RaceRow("idle CPU, share of a core", "{:.2%}".format),
     "wake_ups": RaceRow("idle wake-ups per second", "{:.1f}".format),
     "rss_mib": RaceRow("idle memory (RSS)", "{:.0f} MiB".format),
@@ -67,7 +68,7 @@ _LIFECYCLE_ROWS: Final = {
     "mistakes": RaceRow("live nodes wrongly declared dead", "{:.0f}".format, (0, 0)),
 }
 # The README's rows.
-_SUMMARY_KEYS: Final = ("joined", "changed", "killed", "stopped", "rss_mib")
+_SUMMARY_KEYS: Final = ("joined", "changed", "killed", "stopped", "lied", "rss_mib")
 _MASS_START_ROWS: Final = {
     "crowd_joined": RaceRow("convergence after the last start"),
     "crowd_cpu": RaceRow("CPU time of all nodes together"),

@@ -22,6 +22,7 @@ from tools.observations import Observation
 from tools.race import runner
 from tools.race import table as race_table
 from tools.race.runner import (
+    measure_liar,
     measure_lifecycle,
     measure_mass_failure,
     measure_mass_start,
@@ -237,6 +238,11 @@ def test_a_mass_failure_is_measured(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(runner, "_SETTLE_S", 0.0)
     dead_s, mistakes = measure_mass_failure(gossipd_system(), 4, signal.SIGKILL, rest_s=0.0, rng=Random(1))
     assert 0 < dead_s < inf and mistakes == 0
+
+
+def test_a_liar_is_measured(monkeypatch):
+    monkeypatch.setattr(runner, "_SETTLE_S", 0.0)
+    assert 0 < measure_liar(gossipd_system(), 3, Random(1)) < inf
 
 
 def test_mass_failures_are_the_median_of_three_trials(monkeypatch: pytest.MonkeyPatch) -> None:
