@@ -33,7 +33,7 @@ LISTED = msgspec.toml.decode(Path(__file__).with_suffix(".toml").read_bytes(), t
 def read_upgrade_steps(changelog: str) -> str:
     """Return the Upgrading sections of the entries after the baseline, as one line."""
     newer = changelog[: changelog.index(f"\n## {PREVIOUS.version},")]
-    sections = re.findall(r"^### Upgrading\n(.*?)(?=^##|\Z)", newer, re.MULTILINE | re.DOTALL)
+    sections = re.findall(r"^### Upgrading\n(.*?)(?=^###? |\Z)", newer, re.MULTILINE | re.DOTALL)
     return " ".join(" ".join(sections).split())
 
 

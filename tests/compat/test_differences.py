@@ -18,6 +18,8 @@ CHANGELOG = f"""# Changelog
 
 ### Upgrading
 
+#### Logs
+
 - Add the reader to the
   log's group.
 
