@@ -131,6 +131,7 @@ class Node:
         self._wake_at = inf
         self._has_had_reply = False
         self._saved_revision: int | None = -1  # None while a SaveSnapshot effect is outstanding
+        self._saved_seeds = saved.seeds if saved else None
 
         identity = saved.identity if saved else None
         self._local = LocalNode(live, address, signatures, now, identity, binding, drain)
@@ -820,7 +821,7 @@ class Node:
     def snapshot(self, now: Instant) -> Snapshot:
         """Return the state to persist across a restart. The caller must write it."""
         self._saved_revision = self._revision
-        seeds = self._settings.current.node.join
+        seeds = self._saved_seeds if self.membership.has_new_seeds else self._settings.current.node.join
         return take_snapshot(self.membership, self._local, self.messages, seeds, now)
 
     def mark_request_started(self, peer: Address, now: Instant) -> None:

@@ -116,7 +116,7 @@ class Snapshot(Struct, frozen=True):
     forgotten: tuple[HostIdentity, ...] | None = None  # None up to version 0.9.0
     hook_state: Any = field(default=None, name="hooks")  # None up to version 0.11.0
     check_state: CheckState | None = field(default=None, name="checks")  # None up to version 0.14.0
-    # The `node.join` that leads to these members. None up to version 0.16.0; empty while that is unknown.
+    # The `node.join` that leads to these members. None up to version 0.16.0, and until a seed answers.
     seeds: tuple[str, ...] | None = None
 
 
@@ -147,7 +147,7 @@ def take_snapshot(
     membership: Membership,
     local_node: LocalNode,
     messages: UserMessages,
-    seeds: tuple[str, ...],
+    seeds: tuple[str, ...] | None,
     now: Instant,
 ) -> Snapshot:
     """Return the core's state as a `Snapshot`. The caller adds the history, the origin and the features."""
@@ -162,7 +162,7 @@ def take_snapshot(
         origin=Origin(name=local_node.record.name),
         displaced=tuple(_to_persisted_tombstone(each, to_wall) for each in membership.hosts.displaced),
         forgotten=membership.hosts.list_forgotten(),
-        seeds=() if membership.has_new_seeds else seeds,
+        seeds=seeds,
     )
 
 

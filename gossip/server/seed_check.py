@@ -27,7 +27,7 @@ from gossip.core.wire.reply import RawReply
 from gossip.server.driver.handlers import now
 from gossip.server.log import daemon_events
 from gossip.server.net.client import send_request
-from gossip.server.net.resolver import resolve_all
+from gossip.server.net.resolver import ResolverCache, narrow_own_name
 from gossip.server.net.signatures import Ed25519
 from gossip.server.net.source_ip import choose_source_ip, source_ip_for
 
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from gossip.server.net.tls.policy import TlsPolicy
 
 _TIMEOUT_S = 3.0  # allows for a retransmission if the first packet is lost
+_LOOKUP_TIMEOUT_S = 6.0  # the C library asks the second name server after five seconds
 _MAX_SEEDS = 16  # a name may resolve to every host of a cluster
 
 
@@ -46,7 +47,8 @@ def check_new_seeds(
     Blocks for a name lookup and two requests.
     """
     address = advertised_address(settings)
-    found = (each for each in resolve_all(settings.node.join).values() if not isinstance(each, str))
+    resolved = narrow_own_name(ResolverCache().resolve(settings.node.join, _LOOKUP_TIMEOUT_S), address)
+    found = (each for each in resolved.values() if not isinstance(each, str))
     seeds = list(dict.fromkeys(seed for addresses in found for seed in addresses))
     confirmed = replace(snapshot, seeds=settings.node.join)
     if address in seeds:

@@ -204,6 +204,9 @@ class HookReporter:
         for hook in own.keys() & saved.own.by_hook:
             last = saved.own.by_hook[hook]
             own[hook] = replace(own[hook], health=last.health, restarts=last.restarts + 1)
+            for host_id, host in self._hosts.items():
+                if host_id != self._own and str(host_id) not in saved.hosts:  # as the seed after a move
+                    host.by_hook[hook] = replace(host.by_hook[hook], is_present=False)
         for text, host in saved.hosts.items():
             host_id = parse_host_id(text)
             if host_id == self._own:  # this node has moved to that host's address

@@ -3,15 +3,22 @@
 from __future__ import annotations
 
 import json
+import socket
 from pathlib import Path
 
 import pytest
+from gevent.event import Event
 
+from gossip.common.config.loader import load_settings
+from gossip.core.snapshot import Identity, Snapshot
+from gossip.core.wire.address import Address
+from gossip.server import seed_check
+from gossip.server.net import resolver
 from tests.compat.released_version import PREVIOUS
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, LONG_TIMEOUTS, Node, Spawn, free_ports, settings
 
-HOOK = "sh -c 'echo $GOSSIPD_EVENT $GOSSIPD_REASON'"
+HOOK = "sh -c 'echo $GOSSIPD_EVENT $GOSSIPD_MEMBER_NAME $GOSSIPD_REASON'"
 
 
 class Hosts:
@@ -61,7 +68,8 @@ def test_hosts_move_to_another_cluster_one_by_one(hosts: Hosts, kind: type[Node]
         movers[name] = hosts.start(name, production.address)
         assert movers[name].wait_event("cluster_changed")[0]["seed"] == production.address
         staging.wait_event("address_reused", peer=mover.address)
-        movers[name].wait_event("hook_finished", output="member-leave cluster_changed")
+        movers[name].wait_event("hook_finished", output="member-leave staging cluster_changed")
+        movers[name].wait_event("hook_finished", output="member-join production")
         production.wait_event("member_added", member=mover.address)
     for node in (production, *movers.values()):
         wait_for_members(node, "production", "db", *movers)
@@ -119,3 +127,40 @@ def test_a_node_whose_new_seed_is_down_stays_and_checks_again_at_its_next_start(
     web = hosts.start("web", f"{HOST}:{port}")
     web.wait_event("cluster_changed")
     wait_for_members(web, "production", "web")
+
+
+def test_a_seed_that_was_down_at_the_upgrade_is_not_new_when_it_returns_without_data(hosts, spawn):
+    (port,) = free_ports(1)
+    seed = f"{HOST}:{port}"
+    web = hosts.start("web", seed, PREVIOUS)
+    hosts.start("db", web.address)
+    wait_for_members(web, "web", "db")
+    assert web.stop() == 0
+    web = hosts.start("web", seed)
+    wait_for_members(web, "web", "db")
+    assert web.stop() == 0
+
+    spawn(Node, port, "--name", "seed").ask("status")
+    web = hosts.start("web", seed)
+    wait_for_members(web, "seed", "web", "db")
+    assert not web.events("cluster_changed")
+
+
+def test_a_node_finds_itself_among_its_seeds_by_a_hostname_that_maps_to_loopback(monkeypatch):
+    seeds = (f"{socket.gethostname()}:5001",)
+    monkeypatch.setattr(resolver, "resolve", lambda name: [Address("127.0.1.1", 5001)])
+    monkeypatch.setattr(seed_check, "_read_table", lambda *_: [])
+    own = load_settings(sets=["node.listen=10.0.0.1:5001", f"node.join={seeds[0]}"])
+    saved = Snapshot(Address("10.0.0.1", 5001), Identity(bytes(32), 0), (), (), (), seeds=("10.0.0.2:5001",))
+    confirmed, events = seed_check.check_new_seeds(saved, own, lambda: None)
+    assert (confirmed.seeds, events) == (seeds, ())
+
+
+def test_a_silent_name_server_does_not_hold_up_the_start(monkeypatch):
+    answer = Event()
+    monkeypatch.setattr(resolver, "resolve", lambda name: answer.wait() and [])
+    monkeypatch.setattr(seed_check, "_LOOKUP_TIMEOUT_S", 0)
+    own = load_settings(sets=["node.join=seed.example:5001"])
+    saved = Snapshot(Address(HOST, 5001), Identity(bytes(32), 0), (), (), ())
+    assert seed_check.check_new_seeds(saved, own, lambda: None) == (saved, ())
+    answer.set()

@@ -112,7 +112,7 @@ def test_a_member_stays_if_its_new_seed_answers_late_from_another_cluster(size):
     site.observe(lambda _, event, __: failures.append(event.reason), ev.JoinFailed)
     site.assert_clusters(site.hosts, [NEW, OTHER])
     assert failures[-1] == "other_cluster"
-    assert site.nodes[mover].snapshot.seeds == ()  # so the next start moves the node
+    assert str(NEW) not in site.nodes[mover].snapshot.seeds  # so the next start moves the node
 
     sim_node = site.nodes[mover]
     site.apply_output(sim_node, sim_node.node.connect(NEW, site.read_clock(sim_node)))
