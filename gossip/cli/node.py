@@ -277,14 +277,18 @@ def _select_service_settings(args: argparse.Namespace) -> None:
     data directory. That user gets the report on the defaults, which says what to run as root.
     """
     from gossip.common.config.loader import is_default_file_edited
-    from gossip.ops.deploy import layout
+    from gossip.ops.deploy import layout, systemd_unit
+    from gossip.ops.deploy.target import InstallTarget
 
     directory = layout.DATA_DIR if os.path.exists(layout.DATA_DIR) else os.path.dirname(layout.DATA_DIR)
     has_rights = os.access(layout.SETTINGS_FILE, os.R_OK) and os.access(directory, os.W_OK)
     if has_rights and not is_default_file_edited():
         args.config = [layout.SETTINGS_FILE]
         args.reads_default_file = False
-        args.set = [f"node.data_dir={layout.DATA_DIR}"]  # as in the unit; a collector's spool needs it
+        # The unit provides these three. A collector's spool needs the first.
+        args.set = [f"node.data_dir={layout.DATA_DIR}"]
+        os.chdir(os.path.dirname(layout.SETTINGS_FILE))
+        os.environ.update(systemd_unit.read_service_environment(InstallTarget("/"), may_reload=False) or {})
 
 
 def _reject_unknown_command(parser: CommandLineParser, argv: Sequence[str]) -> None:

@@ -11,13 +11,14 @@ from contextlib import suppress
 import gevent
 
 from gossip.common.config.lint import find_setting_warnings
+from gossip.common.config.loader import PartialConfigError
 from gossip.common.config.receivers import parse_receiver
 from gossip.common.usage.arguments import CommandLineParser, print_warnings
 from gossip.common.util.terminal import print_lines, print_lines_to
 from gossip.core.redaction import redact_to_hosts
 from gossip.features.alerts.delivery import NotDelivered, send_alert
 from gossip.features.alerts.formatting import AlertMessage, escape_for_chat
-from gossip.ops.settings_sources import PlannedLoader
+from gossip.ops.settings_sources import PlannedLoader, SettingsSources
 
 _EXAMPLE = "--set notify.urls=https://ntfy.sh/TOPIC, or add it to the settings file and give --config FILE"
 
@@ -39,7 +40,12 @@ def main(argv: Sequence[str], load_planned: PlannedLoader) -> int:
         with suppress(ValueError):
             parse_receiver(argument)
             parser.error(f"use --set {shlex.quote(f'notify.urls={redact_to_hosts(argument)}')}")
-    settings, sources = load_planned(options)
+    try:
+        settings, sources = load_planned(options)
+    except PartialConfigError as error:  # this shell may lack a variable that only a log sink needs
+        if not error.is_about_variables or "notify.urls" in error.invalid_keys:
+            raise
+        settings, sources = error.settings, SettingsSources(error.files)
     about_files = sources.format_lines("notify --test")
     if not settings.notify.urls:
         print_lines_to(sys.stderr, about_files)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
-from functools import partial
 
 from msgspec.structs import replace
 
@@ -26,6 +25,7 @@ from gossip.core.events import Event
 from gossip.core.redaction import format_setting
 from gossip.core.settings import Settings, as_check_table, diff_settings
 from gossip.core.wire.address import DEFAULT_PORT, Address
+from gossip.core.wire.binding import Binding
 from gossip.server.problems.security import find_exposed_keys, find_security_problems
 from gossip.server.requirements import (
     create_own_directories,
@@ -36,7 +36,7 @@ from gossip.server.requirements import (
 )
 from gossip.server.tls_setup import AddressNotCoveredError, find_binding_conflict, load_tls
 
-_CERTIFICATE_SETTINGS = ("tls.", "tags.", "node.name", "node.advertise")  # a certificate must match these
+_BOUND_SETTINGS = ("tags.", "node.name")  # a certificate may bind these
 _ANY_ADDRESS = Address("127.0.0.1", DEFAULT_PORT)
 
 
@@ -130,12 +130,17 @@ def find_tls_faults(
     settings: Settings, unknown_keys: Collection[str], on_event: Callable[[Event], None] = lambda event: None
 ) -> Sequence[str]:
     """Load the credentials as a start does, and return the faults that do not depend on `unknown_keys`."""
-    if any(key.startswith(_CERTIFICATE_SETTINGS) for key in unknown_keys):
+    if any(key.startswith("tls.") for key in unknown_keys):
         return ()
-    has_own_ip = "node.listen" not in unknown_keys
+
+    def check_binding(binding: Binding) -> str | None:
+        is_unknown = any(key.startswith(_BOUND_SETTINGS) for key in unknown_keys)
+        return None if is_unknown else find_binding_conflict(settings, binding)
+
+    has_own_ip = {"node.listen", "node.advertise"}.isdisjoint(unknown_keys)
     address = advertised_address(settings) if has_own_ip else _ANY_ADDRESS
     try:
-        load_tls(settings.tls, address, on_event, check_binding=partial(find_binding_conflict, settings))
+        load_tls(settings.tls, address, on_event, check_binding=check_binding)
     except ConfigError as error:
         if has_own_ip or not isinstance(error, AddressNotCoveredError):
             return error.problems

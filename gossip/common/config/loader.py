@@ -48,7 +48,7 @@ from gossip.common.config.suggestions import SYNONYMS, suggest_keys
 from gossip.common.config.variables import (
     ACCESS_LISTS,
     Expansion,
-    find_syntax_error,
+    find_syntax_errors,
     find_unexpanded_in_option,
     hide_secrets,
 )
@@ -208,6 +208,14 @@ def is_default_file_edited() -> bool:
     return bool(merged.errors) or with_values(Settings(), merged.values.items()) != Settings()
 
 
+def list_invalid_values(paths: Sequence[str], environment: Mapping[str, str]) -> list[str]:
+    """Return the errors that these files have whatever options a node adds to them."""
+    merged = _MergedValues()
+    with suppress(ConfigError):  # `merged` has the errors
+        _add_files(merged, paths, None, environment)
+    return merged.errors
+
+
 def load_settings(
     paths: ConfigPaths = None,
     sets: Sequence[str] = (),
@@ -332,10 +340,13 @@ class _MergedValues:
         try:
             yield
         except ConfigError as error:
-            self.errors += error.problems
-            self.invalid_keys.add(find_owning_key(key))
+            self.reject(key, error.problems)
         if len(self.errors) > PROBLEMS_MAX:
             raise ConfigError(*self.errors)
+
+    def reject(self, key: str, problems: Sequence[str]) -> None:
+        self.errors += problems
+        self.invalid_keys.add(find_owning_key(key))
 
     def add_argument(self, given: _RawValue) -> None:
         """Add a value from the command line, where variables are not expanded. Raises ConfigError."""
@@ -711,22 +722,25 @@ def _add_file_values(
     """Add the values of one file, with their variables expanded."""
     room = SETTINGS_MAX
     for key, (origin, value) in options.items():
+        if room < 0:  # every further variable would repeat that error
+            merged.has_unread_file = True
+            return
         with merged.collect_errors(key):
             given = _read_option(key, origin, value)
             _check_length(given)
             expansion = Expansion(key, value, room, environment)
             room = expansion.room
             where = f"{origin}: {abbreviate(key)}"
-            if expansion.error:
-                merged.missing_variables += not find_syntax_error(key, value)
-                raise ConfigError(f"{where}: {expansion.error}")
+            if errors := [f"{where}: {each}" for each in dict.fromkeys(expansion.errors)]:
+                if not find_syntax_errors(key, value):
+                    merged.missing_variables += len(errors)
+                merged.reject(key, errors)
+                if not (isinstance(value, list) and expansion.value):
+                    continue  # but the other items of a list may have errors of their own
             merged.warnings += [f"{where}: {each}" for each in (*expansion.problems, *expansion.warnings)]
             given = _apply_expansion(given, expansion)
             _check_length(given)
             merged.add(_split_string(given))
-        if room < 0:  # every further variable would repeat that error
-            merged.has_unread_file = True
-            return
 
 
 def _check_length(given: _RawValue) -> None:

@@ -280,14 +280,15 @@ class SettingType(Struct, frozen=True):
         known: dict[object, str] = {}
         seen = _REDACT_BY_TYPE.get(self.rule.text_type, str)
         errors = ItemErrors()
-        for item in items:
+        for number, item in enumerate(items, 1):
             try:
                 self.rule.check(item)
                 if same := known.get(identity(item)):
                     raise ValueError(f"expected each {what} once; {format_value(seen(same))} is the same")
                 known[identity(item)] = item
             except ValueError as error:
-                errors.add(format_value(seen(item)), error)
+                is_ambiguous = sum(seen(other) == seen(item) for other in set(items)) > 1  # once redacted
+                errors.add(format_value(seen(item)) + (f" (item {number})" if is_ambiguous else ""), error)
         errors.raise_any()
         return items
 

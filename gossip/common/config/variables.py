@@ -119,10 +119,10 @@ def hide_secrets(secrets: Sequence[str]) -> None:
 class Expansion:
     """The result of expanding the TOML value of the setting `key`.
 
-    value: the expanded value. A list loses the items that became empty.
+    value: the expanded value. A list loses the items that became empty, or that have an error.
     names: the variables that were looked up.
     problems: a sentence for each reference that was left as it is, or that is empty without a default.
-    error: the first of the problems that make the file invalid, or "".
+    errors: a sentence for each reference that makes the file invalid.
     warnings: a sentence for each reference that was expanded, but possibly not as intended.
     secrets: the values that must not be shown, also in the form that they have in a URL.
     room: how many more characters the variables of this file may yield.
@@ -135,12 +135,12 @@ class Expansion:
         self._environment = environment
         self.names: list[str] = []
         self.problems: list[str] = []
-        self.error = ""
+        self.errors: list[str] = []
         self.warnings: list[str] = []
         self.secrets: list[str] = []
         self.room = room
         if has_reference(key):
-            self._fail("variables are expanded only in values, not in names")
+            self.errors.append("variables are expanded only in values, not in names")
         self.value = self._expand(value)
 
     @property
@@ -172,14 +172,15 @@ class Expansion:
         if not isinstance(item, str) or "$" not in item:
             return item
         end = _find_command(self._key, item)
+        earlier_errors = len(self.errors)
         for name in _find_unbraced(self._key, item[:end]):
             if item == f"${name}" and name.isupper():
-                self._fail(f"a variable needs braces: write ${{{name}}}")
+                self.errors.append(f"a variable needs braces: write ${{{name}}}")
             else:
                 self.problems.append(f"${name} is left as it is; for a variable, write ${{{name}}}")
         pieces = list(self._resolve_references(item[:end]))
-        if self.error:
-            return item
+        if len(self.errors) > earlier_errors or self.room < 0:
+            return ""
         texts = self._render_url(pieces) if is_url else self._render_text(pieces)
         return "".join(texts) + item[end:].replace("$${", "${")
 
@@ -210,10 +211,10 @@ class Expansion:
             yield piece.text
 
     def _resolve_references(self, text: str) -> Iterator[str | Variable]:
-        """Split `text` into plain text and the values of its variables. Ends at the first `error`."""
+        """Split `text` into plain text and the values of its variables. Ends when `room` is used up."""
         position = 0
         for found in _REFERENCE.finditer(text):
-            if self.error:
+            if self.room < 0:
                 return
             yield text[position : found.start()]
             yield from self._resolve_reference(found)
@@ -225,7 +226,9 @@ class Expansion:
         name = found["name"]
         if name is None:
             if found[0] == "${" and not _GROUP_REFERENCE.match(found.string, found.start()):
-                self._fail(f"expected ${{NAME}} or ${{NAME:-default}} or ${{NAME:?message}}; {_ESCAPE_HINT}")
+                self.errors.append(
+                    f"expected ${{NAME}} or ${{NAME:-default}} or ${{NAME:?message}}; {_ESCAPE_HINT}"
+                )
             yield "${"
             return
         self.names.append(name)
@@ -235,29 +238,29 @@ class Expansion:
         if value:
             self.room -= len(value)
             if self.room < 0:
-                self._fail(f"the variables of this file expand to more than {format_size(SETTINGS_MAX)}")
+                self.errors.append(
+                    f"the variables of this file expand to more than {format_size(SETTINGS_MAX)}"
+                )
             yield Variable(name, value, is_literal=bool(found["literal"]))
         elif found["default"] is not None:
             yield from self._resolve_references(found["default"])
         elif found["message"] is not None:
             message = printable(found["message"].strip(), _MESSAGE_MAX_CHARS) or "it is required"
-            self._fail(f"the variable {name} is {'not set' if value is None else 'empty'}: {message}")
+            self.errors.append(f"the variable {name} is {'not set' if value is None else 'empty'}: {message}")
         elif value is None:
             default = f"for a default, write ${{{name}:-VALUE}}"
-            self._fail(f"the variable {name} is not set; {default}, and {_ESCAPE_HINT}")
+            self.errors.append(f"the variable {name} is not set; {default}, and {_ESCAPE_HINT}")
         else:
-            report = self._fail if self._key.startswith(_NEVER_EMPTY_BY_ACCIDENT) else self.problems.append
+            report = (
+                self.errors.append if self._key.startswith(_NEVER_EMPTY_BY_ACCIDENT) else self.problems.append
+            )
             report(f"the variable {name} is empty; if that is intended, write ${{{name}:-}}")
 
-    def _fail(self, error: str) -> None:
-        self.error = self.error or error
-        self.problems.append(error)
 
-
-def find_syntax_error(key: str, value: object) -> str:
-    """Return the `Expansion.error` that a setting has even if all its variables are set, or ""."""
+def find_syntax_errors(key: str, value: object) -> list[str]:
+    """Return the `Expansion.errors` that a setting has even if all its variables are set."""
     names = re.findall(r"\w+", str(value))
-    return Expansion(key, value, environment=dict.fromkeys(names, _PLACEHOLDER)).error
+    return Expansion(key, value, environment=dict.fromkeys(names, _PLACEHOLDER)).errors
 
 
 class Variable(NamedTuple):

@@ -33,7 +33,7 @@ from gossip.common.config.loader import (
     validate_setting,
 )
 from gossip.common.config.setting_types import WILDCARD
-from gossip.common.config.variables import Expansion, find_syntax_error
+from gossip.common.config.variables import Expansion, find_syntax_errors
 from gossip.common.util.formatting import abbreviate
 from gossip.common.util.manifest import ORIGINALS_DIR
 from gossip.common.util.text_file import SECRET_MAX, SETTINGS_MAX, UnreadableError, read_text
@@ -162,11 +162,11 @@ def _load_known_values(
 ) -> tuple[Settings, set[str]]:
     """Return the settings, and the keys that get a value only when the service starts. Raises ConfigError."""
     # The service may have variables that this process lacks, so such values cannot be checked here.
-    known = {
-        key: (layout.SETTINGS_FILE, value)
-        for key, value in values.items()
-        if not Expansion(key, value, environment=environment).problems
-    }
+    known = {}
+    for key, value in values.items():
+        expansion = Expansion(key, value, environment=environment)
+        if not (expansion.problems or expansion.errors):
+            known[key] = (layout.SETTINGS_FILE, value)
     chooser = ListenRule.find_addresses if target.is_live_system else None
     loaded = load_config(
         planned_file=known,
@@ -190,10 +190,13 @@ def _check_variables(values: Mapping[str, object], environment: Mapping[str, str
     warnings = []
     for key, value in values.items():
         where = f"{layout.SETTINGS_FILE}: {abbreviate(key)}"
-        if error := find_syntax_error(key, value):
-            errors.append(f"{where}: {error}")
-        elif error := Expansion(key, value, environment=environment or {}).error:
-            if environment is None:
+        malformed = find_syntax_errors(key, value)
+        for error in dict.fromkeys(
+            [*malformed, *Expansion(key, value, environment=environment or {}).errors]
+        ):
+            if error in malformed:
+                errors.append(f"{where}: {error}")
+            elif environment is None:
                 warnings.append(f"{where}: the service will not start if {error}")
             else:
                 errors.append(f"{where}: in the running service, {error}")

@@ -12,7 +12,7 @@ from gossip.cli.main import main
 from gossip.common.config.loader import ConfigError, default_file_path, load_settings
 from gossip.common.config.secret_file import format_secrets, generate_secret
 from gossip.common.util.child_process import run_program
-from gossip.ops.deploy import layout
+from gossip.ops.deploy import layout, systemd_unit
 from gossip.server.check_config import check_settings, prepare_start
 from tests.support import launch
 from tests.support.polling import wait_until
@@ -27,6 +27,8 @@ def service_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Where the installed service's file would be, whether or not this host has one."""
     file = tmp_path / "service.toml"
     monkeypatch.setattr(layout, "SETTINGS_FILE", str(file))
+    monkeypatch.setattr(systemd_unit, "read_service_environment", lambda *_, **__: None)
+    monkeypatch.chdir(Path.cwd())  # a bare check enters the service's directory
     return file
 
 
@@ -328,6 +330,44 @@ def test_without_arguments_the_file_of_the_service_is_checked(
     service_file.write_text('log.sinks = ["tcp://127.0.0.1:5170"]')  # needs the unit's data directory
     status, out, _ = run([], capsys)
     assert status == 0 and f"settings from {service_file}\n" in out
+
+
+def test_the_service_is_checked_in_its_directory_and_with_its_variables(
+    service_file, tmp_path, capsys, monkeypatch
+):
+    monkeypatch.setattr(layout, "DATA_DIR", str(tmp_path))
+    monkeypatch.setattr(systemd_unit, "read_service_environment", lambda *_, **__: {"RACK": "c"})
+    monkeypatch.setenv("RACK", "of the shell")
+    (tmp_path / "check.sh").touch(0o755)
+    (tmp_path / "check.sh").write_text("#!/bin/sh\n")
+    service_file.write_text('tags.rack = "${RACK}"\nchecks.app = "exec:./check.sh"')
+    status, out, _ = run([], capsys)
+    assert status == 0 and "tags.rack = c " in out
+
+
+def test_a_test_alert_needs_only_the_variables_of_the_receivers(service_file, capsys):
+    service_file.write_text(
+        'notify.urls = ["exec:true"]\nlog.sinks = ["https://u:${UNSET_WORD}@logs.example"]'
+    )
+    assert main(["notify", "--test", "--config", str(service_file)]) == 0
+    assert "delivered" in capsys.readouterr().out
+    service_file.write_text('notify.urls = ["exec:true", "${UNSET_URL}"]')
+    assert main(["notify", "--test", "--config", str(service_file)]) == 2
+    assert "UNSET_URL" in capsys.readouterr().err
+
+
+def test_an_invalid_tag_does_not_hide_a_fault_of_the_secret(service_file, capsys):
+    service_file.write_text('tags.rack = "${UNSET_RACK}"\ntls.secret = "/no/such.secret"')
+    status, _, err = run([str(service_file)], capsys)
+    assert status == 2 and "UNSET_RACK" in err and "/no/such.secret" in err
+
+
+def test_one_run_names_every_refusal_in_a_list(service_file, capsys):
+    urls = ["https://${UNSET_HOST}/${UNSET_PATH}", "${UNSET_URL}", "exec:true a && b", "exec:true c && d"]
+    service_file.write_text(f"notify.urls = {urls}")
+    status, _, err = run([str(service_file)], capsys)
+    assert status == 2 and all(name in err for name in ("UNSET_HOST", "UNSET_PATH", "UNSET_URL"))
+    assert err.count("sh -c") == 2
 
 
 @pytest.mark.parametrize("denied", ["SETTINGS_FILE", "DATA_DIR"])
