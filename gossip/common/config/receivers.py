@@ -23,7 +23,9 @@ _RECEIVER_EXPECTED: Final = "expected the URL of a webhook, ntfy+https://HOST/TO
 _SCHEMES: Final = ("http", "https", "ntfy+http", "ntfy+https")
 _HEADER_OPTION: Final = re.compile(r"[#&]header=[^&]*")  # the only part of a URL that may contain spaces
 _LIKE_OPTION: Final = re.compile(r"[=:]")  # unlike a note such as `#ops-channel`
-_EMPTY_HEADER: Final = re.compile(r"header=[\w-]+: *")  # what `${TOKEN:-}` leaves without a token
+_EMPTY_HEADER: Final = re.compile(
+    r"header=[\w-]+: *(?:Bearer *)?"
+)  # what `${TOKEN:-}` leaves without a token
 _DISCORD: Final = re.compile(r"(?:(?:canary|ptb)\.)?discord(?:app)?\.com\.?")
 _TEAMS: Final = re.compile(r"(?:.+\.)?(?:logic\.azure|api\.powerplatform|api\.powerautomate)\.com\.?")
 # Government and Chinese tenants of Teams have other domains, but the same path.

@@ -74,6 +74,12 @@ def test_a_header_with_an_unset_variable_is_not_sent(hook: Webhook) -> None:
     assert not hook.request and "is not set" in printed
 
 
+@pytest.mark.parametrize("scheme", ["", "Bearer ", "Bearer%20"])
+def test_a_header_without_its_optional_token_is_omitted(scheme, hook):
+    printed = hook.notify(f"{hook.url}#header=Authorization:{scheme}" + "${NOT_SET_ANYWHERE:-}")
+    assert "delivered" in printed and "HTTP_AUTHORIZATION" not in hook.request
+
+
 def test_a_plain_fragment_causes_no_warning(hook: Webhook) -> None:
     printed = hook.notify(f"{hook.url}#ops-channel")
     assert "/…: delivered" in printed and "ignored" not in printed
