@@ -271,7 +271,7 @@ def find_tier(member: Selectable, query: Query, policy: Policy) -> Tier:
     return max([base, *(tier for tier, affects in impairments if query.is_affected(affects, member.tags))])
 
 
-def _list_port_tags(tags: Mapping[str, str]) -> list[str]:
+def list_port_tags(tags: Mapping[str, str]) -> list[str]:
     """Return the tags that seem to hold the port of a service. Monitoring is not a service."""
     ports = {name: parse_port(value) or 0 for name, value in sorted(tags.items())}
     return [name for name, port in ports.items() if port >= _LOWEST_PORT and name != _METRICS_TAG]
@@ -280,7 +280,7 @@ def _list_port_tags(tags: Mapping[str, str]) -> list[str]:
 def list_services(tags: Mapping[str, str]) -> Iterator[Query]:
     """Yield the queries that send traffic to a host with these tags: its role, each port, and both."""
     role = ((_ROLE_TAG, tags[_ROLE_TAG]),) if tags.get(_ROLE_TAG) else ()
-    ports = _list_port_tags(tags)
+    ports = list_port_tags(tags)
     if role:
         yield Query(role)
     yield from (Query((), (name,)) for name in ports)
@@ -423,7 +423,7 @@ def _add_host_impairment(impairments: list[Impairment], tags: Mapping[str, str])
     """
     scoped = [each for each in impairments if each.affects]
     tiers = []
-    for name in _list_port_tags(tags) if scoped else ():
+    for name in list_port_tags(tags) if scoped else ():
         covering = [each.tier for each in scoped if is_tag_in_scope(name, tags[name], each.affects or ())]
         tiers.append(max(covering, default=Tier.HEALTHY))
     best = min(tiers, default=Tier.HEALTHY)

@@ -18,7 +18,8 @@ from gossip.common.control.client import ControlClient, run_json_command
 from gossip.common.control.rows import read_view
 from gossip.common.control.sockets import SERVICE_SOCKET, SocketError, connect
 from gossip.core.settings import CheckSettings, Settings, resolve_checks
-from gossip.core.wire.scope import resolve_scope
+from gossip.core.views.selection import list_port_tags
+from gossip.core.wire.scope import is_tag_in_scope, resolve_scope
 from gossip.ops.deploy import DeployError, layout
 from gossip.ops.deploy.target import InstallTarget
 
@@ -62,8 +63,9 @@ def is_drained() -> bool:
 def list_checks_to_watch(settings: Settings) -> dict[str, CheckSettings]:
     """Return the checks in the new `settings` whose failure would be the restart's doing.
 
-    Those are the checks that pass on the running node, new checks that are not advisory, and failing checks
-    that will affect the whole host instead of a part. Without a running node, nothing is watched.
+    Those are the checks that pass on the running node, new checks that could take the host out of a service,
+    and failing checks that will affect the whole host instead of a part. Without a running node, nothing is
+    watched.
     """
     checks = _list_watchable_checks(settings)
     if not checks:
@@ -80,7 +82,7 @@ def list_checks_to_watch(settings: Settings) -> dict[str, CheckSettings]:
         scope = resolve_scope(check.affects, [*own.tags.items(), *settings.tags.items()])
         if name not in status.get("checks", ()):
             # A host that gets its first tags with the check is new, and may lack its application yet.
-            is_watched = bool(own.tags) and check.affects != ()
+            is_watched = bool(own.tags) and _affects_current_service(scope, own.tags, settings.tags)
         elif name in not_passing:
             is_watched = scope is None and not_passing[name] is not None
         else:
@@ -88,6 +90,20 @@ def list_checks_to_watch(settings: Settings) -> dict[str, CheckSettings]:
         if is_watched:
             watched[name] = check
     return watched
+
+
+def _affects_current_service(
+    scope: tuple[str, ...] | None, tags: Mapping[str, str], new_tags: Mapping[str, str]
+) -> bool:
+    """Return whether a failing check with `scope` would remove a host with `tags` from a query's answer.
+
+    A check that comes together with its tag, such as a primary's with `writes`, must fail on the replicas.
+    It costs them nothing, unless it covers all their ports, which queries by role count too.
+    """
+    if scope is None or any(is_tag_in_scope(name, value, scope) for name, value in tags.items()):
+        return True
+    ports = list_port_tags(new_tags)
+    return bool(ports) and all(is_tag_in_scope(name, new_tags[name], scope) for name in ports)
 
 
 def find_broken_checks(watched: Mapping[str, CheckSettings]) -> dict[str, str]:

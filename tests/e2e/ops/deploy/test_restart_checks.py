@@ -47,7 +47,7 @@ def test_only_checks_whose_failure_would_be_new_are_watched(start, version):
     assert list_watched(*tags, *same) == {}  # as at the first installation
 
     node = start(version, [*tags, *same, "checks.slip={run='exec:false', affects=['http']}"], starting=2)
-    assert list_watched(*tags, *same, slip, *added).keys() == {"good", "new", "slip", "cache"}
+    assert list_watched(*tags, *same, slip, *added).keys() == {"good", "new", "slip"}
     assert list_watched("tags.role=db", *same, *added).keys() == {"good", "new", "cache"}
     assert node.stop() == 0
 
@@ -57,6 +57,16 @@ def test_a_new_check_is_watched_unless_it_is_advisory_or_the_host_had_no_tags(st
     node = start(Node, ["node.name=web-1", *tags])
     added = ["checks.shop=exec:false", "checks.disk={run='exec:false', affects=[]}"]
     assert list_watched("tags.app=shop", *added).keys() == expected
+    assert node.stop() == 0
+
+
+def test_a_new_check_of_a_part_is_watched_only_if_its_failure_would_cost_a_service(start):
+    node = start(Node, ["tags.role=db"])
+    primary = ["tags.role=db", "tags.writes=5432", "checks.primary={run='exec:false', affects=['writes']}"]
+    assert list_watched(*primary, "tags.postgres=5432") == {}
+    assert list_watched(*primary).keys() == {"primary"}  # without another port, `role=db` omits the host
+    node.ask("tags writes=5432")
+    assert list_watched(*primary, "tags.postgres=5432").keys() == {"primary"}
     assert node.stop() == 0
 
 
