@@ -308,7 +308,7 @@ def _read_running_node(node: ControlClient) -> tuple[Settings, RunningNodeStatus
         fallback_findings=fallback_findings,
     )
     if not running.has_hung_disk:
-        running = running._replace(files=request_verdict(node))
+        running = running._replace(files=request_verdict(node, status["version"]))
     if running.has_hung_disk:
         values.pop("log.sinks", None)  # validating the sinks would examine their files
     # The command `tags` accepts some tags that would be an error in a file.

@@ -10,24 +10,35 @@ from contextlib import suppress
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
+from gossip.common.config.loader import list_invalid_values
 from gossip.common.control.client import ControlClient, InvalidRequestError
+from gossip.common.util.process_environment import read_environment
 from gossip.core.text import printable
 from gossip.ops.deploy.systemd_unit import find_missing_environment_files, read_restart_environment
 from gossip.ops.doctor.findings import Finding, report_problem
 from gossip.server.api import FilesVerdict, Problem
 from gossip.server.problems.remedies import quote_command
+from gossip.version import __version__
 
 
-def request_verdict(node: ControlClient) -> FilesVerdict:
-    """Let the node judge its files, with the variables of its next start if it is the system service."""
+def request_verdict(node: ControlClient, version: str) -> FilesVerdict:
+    """Let the node judge its files, with the variables of its next start if it is the system service.
+
+    A node of another `version` will restart as this one, which may refuse what that node accepts.
+    """
     environment = read_restart_environment(node.pid)
     reply = None
     if environment is not None:
         with suppress(InvalidRequestError):  # after an upgrade, the previous release may still be running
             reply = node.request(do="check_files", environment=environment)
     reply = reply or node.request(do="check_files")
-    return msgspec.convert(reply["verdict"], FilesVerdict)
+    verdict = msgspec.convert(reply["verdict"], FilesVerdict)
+    environment = environment or read_environment(node.pid)
+    if version == __version__ or verdict.errors or environment is None:
+        return verdict
+    return replace(verdict, errors=tuple(list_invalid_values(verdict.paths, environment)))
 
 
 def describe_checked_files(verdict: FilesVerdict) -> str:

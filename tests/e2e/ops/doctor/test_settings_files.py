@@ -14,6 +14,8 @@ from gossip.common.control.sockets import connect
 from gossip.common.util.disk import HUNG_S
 from gossip.ops.doctor import settings_files
 from gossip.server.net.server import open_datagram_socket
+from gossip.version import __version__
+from tests.compat.released_version import PREVIOUS
 from tests.support import launch
 from tests.support.polling import wait_until
 from tests.support.processes import GOSSIPD, HOST, Node, Process, copy_program, free_ports
@@ -187,9 +189,22 @@ def test_the_files_are_judged_with_the_variables_of_a_restart(spawn, tmp_path, m
         file.write_text(f'{start}tags.rack = "${{{variable}}}"')
         monkeypatch.setattr(settings_files, "read_restart_environment", lambda pid: environment)
         with closing(ControlClient(connect(control))) as node:
-            verdict = settings_files.request_verdict(node)
+            verdict = settings_files.request_verdict(node, __version__)
         return [finding.severity for finding in settings_files.report_files(verdict, [])]
 
     assert judge("NEW_RACK", {"NEW_RACK": "a"}) == judge("OLD_RACK", None) == []
     assert judge("OLD_RACK", {}) == ["fail"]
     assert judge("NEW_RACK", None) == ["note"]
+
+
+@pytest.mark.parametrize(("command", "errors"), [("true", 0), ("true && true", 1)])
+def test_the_files_of_a_node_that_awaits_its_upgrade_are_judged_by_the_new_version(
+    spawn, tmp_path, monkeypatch, command, errors
+):
+    file = tmp_path / "node.toml"
+    file.write_text(f'control.socket = "{tmp_path}/s"\ntags.rack = "${{RACK}}"\nchecks.a = "exec:{command}"')
+    with monkeypatch.context() as patch:
+        patch.setenv("RACK", "a")
+        spawn(PREVIOUS, free_ports(1)[0], "--config", str(file)).wait_event("control_opened")
+    with closing(ControlClient(connect(tmp_path / "s"))) as node:
+        assert len(settings_files.request_verdict(node, "older").errors) == errors
