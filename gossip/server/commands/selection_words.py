@@ -28,6 +28,9 @@ def find_leading_selection(reason: str, hosts: Sequence[Row]) -> str:
     """
     if reason == _ROLL_REASON:
         return ""
+    # A namesake is this host at another address, or the host that it replaces.
+    own_names = {host.name for host in hosts if host.is_own and host.name}
+    hosts = [host for host in hosts if host.is_own or host.name not in own_names]
     for host in hosts:  # a name may contain spaces
         if host.name and not host.is_own and f"{reason} ".startswith(f"{host.name} "):
             return host.name

@@ -106,6 +106,19 @@ def test_the_node_refuses_a_reason_that_begins_with_a_selection(reason):
     assert node.reasons == []
 
 
+@pytest.mark.parametrize("reason", ["web-1 new disk", "web-*", "role=web"])
+def test_the_prompt_refuses_it_too_because_the_node_may_be_older(reason):
+    assert explain(f"drain {reason}")[0].startswith("not run: drain applies only to this host")
+
+
+@pytest.mark.parametrize("reason", ["lb-1 reboot", "role=lb reboot"])
+def test_the_host_that_this_one_replaced_is_no_other_host(reason):
+    former = replace(HOSTS[3], name="lb-1", tags=HOSTS[0].tags, status="dead", blacklisted="refused")
+    node = build_draining_node()
+    node.blacklist = lambda: [former]
+    assert run_command(node, f"drain {reason}").ok
+
+
 def test_roll_can_drain_beside_a_host_named_gossipd():
     assert run_command(build_draining_node(), ["drain", DRAIN_REASON]).ok
 
