@@ -258,6 +258,8 @@ def run_command(node: NodeApi, line: CommandLine, show: Callable[[str], None] | 
     words = list(parsed.words)
     if not words:
         return CommandResult()
+    if words[0].startswith("+") and words[0] != "+":  # as in a line, it is a word of its own
+        words[:1] = ["+", words[0][1:]]
     if parsed.operator:  # the prompt removes a redirection before it runs the command
         instead = f"in a script, put it after {program_command()} {words[0]}"
         error = parsed.problem or f"{parsed.operator[0]} works only in a terminal; {instead}"

@@ -386,3 +386,9 @@ def test_the_lists_in_command_names_match_the_declarations() -> None:
     assert {*command_names.OTHER_COMMANDS} == {each.name for each in specs if each.group != READ_ONLY}
     assert {*command_names.FREE_TEXT_COMMANDS} == {each.name for each in specs if each.has_free_text}
     assert {*command_names.LIVE_COMMANDS} == {each.name for each in specs if each.is_live}
+
+
+def test_a_plus_needs_no_space_in_a_list_of_words_either():
+    result = run_command(FakeNodeApi(), ["+1.2.3.4:0", "--json"])
+    assert result == run_command(FakeNodeApi(), "+1.2.3.4:0 --json")
+    assert "no such command" not in result.lines[0]
