@@ -121,7 +121,8 @@ class HttpCheck:
         origin = _find_origin(url)
         headers = {"Accept": "*/*"}  # some servers refuse a request without it
         if origin in self._own_origins:
-            headers |= {name.title(): value for name, value in self._private_headers.items()}
+            for name, value in self._private_headers.items():  # others keep their case, which an app may need
+                headers[name.title() if name.title() in ("Accept", "Cookie") else name] = value
         if self._cookies:
             headers["Cookie"] = "; ".join(filter(None, [headers.get("Cookie"), *self._cookies.values()]))
         if check.server_name:  # the server chooses the virtual host by this header

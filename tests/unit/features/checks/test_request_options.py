@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from gevent.pywsgi import WSGIServer
+from gevent.server import StreamServer
 
 from gossip.common.config.checks import parse_check
 from gossip.common.config.loader import load_settings
@@ -68,3 +69,18 @@ def test_the_report_of_the_settings_hides_a_header(value):
     check = f"http://h/#header=X-Probe:{value}&method=HEAD"
     report = "\n".join(check_settings(load_settings(sets=[f"checks.a={check}", f"checks.b.run={check}"])))
     assert report.count("#header=X-Probe:…&method=HEAD") == 2 and "sesame" not in report
+
+
+def test_a_header_keeps_its_spelling():
+    lines = []
+
+    def respond(connection, _):
+        with connection.makefile("rb") as request:
+            lines.extend(iter(request.readline, b"\r\n"))
+        connection.sendall(b"HTTP/1.0 204 No Content\r\n\r\n")
+
+    with StreamServer((HOST, 0), respond) as server:
+        server.start()
+        check = parse_check(f"http://{HOST}:{server.server_port}/#header=X-API-Key:1")
+        assert run_check(check, WAIT_TIMEOUT_S) is None
+    assert b"X-API-Key: 1\r\n" in lines

@@ -128,6 +128,16 @@ def test_a_check_that_passes_only_every_other_time_fails_after_the_start_up(
     assert host.results == {"web": "broken"}
 
 
+def test_a_check_that_has_failed_since_the_start_recovers_at_its_usual_pace(start, monkeypatch):
+    runs = script_results(monkeypatch, "-+")
+    intervals = []
+    monkeypatch.setattr(checks_module, "Flag", lambda: SimpleNamespace(wait=intervals.append))
+    check = {"run": SLOW, "successes": 3, "failures": 1, "every_s": 3600.0}
+    start({"web": check}, msgspec.structs.replace(PATIENT, startup_s=0.0))
+    wait_until(lambda: len(runs) == 3, "all results")
+    assert intervals[-2:] == [pytest.approx(3600, rel=0.1)] * 2
+
+
 def test_after_a_restart_of_gossipd_alone_one_success_is_enough(
     start: Callable[..., Host], monkeypatch: pytest.MonkeyPatch
 ) -> None:
