@@ -56,7 +56,7 @@ _FAILS = {"unhealthy_reason": "http fails", "failing": (_HTTP,)}
 _DEAD = {"status": "dead", "blacklisted": "refused"}
 _FIELDS = {
     "self": {"is_own": True},
-    "plain": {"tags": {"queue": "dead", "was": "unhealthy"}},
+    "plain": {"tags": {"queue": "dead", "was": "unhealthy", "site": "europe"}},
     "advised": {"failing": (FailingCheck("deadlock", 1, "", ()),)},
     "broker": _FAILS | {"failing": (_HTTP, FailingCheck("quota", 1, ""))},
     "slow": _FAILS | {"failures": 1, "status": "suspect"},
@@ -64,7 +64,7 @@ _FIELDS = {
     "idle": _FAILS | {"drained": "left for repair"},
     "far": {"unreachable_s": 1.0, "flapping_s": 1.0},
     "liar": {"strikes": 1},
-    "off": _DEAD | {"drained": ""},
+    "off": _DEAD | {"drained": "", "tags": {"site": "europe"}},
     "lost": _DEAD | {"blacklisted": "timeout", "unconfirmed": True},
     "late": {"status": "left", "blacklisted": "left", "absent": True, "tombstone_age_s": 99.0},
     "evil": {"status": "misbehaving", "blacklisted": "lied"},

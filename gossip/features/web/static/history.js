@@ -5,7 +5,7 @@ import { DAY, byId, count, formatClock, linkTo, makeElement, replaceKeepingFocus
  * Return the list item for a history line. `isKnown` makes the name a link, `confirmations` is the number of peers
  * that agree, and `hasName` is false in a host's own details.
  */
-export function renderHistoryLine({ number, at, who, what, what_each: whatEach, about }, isKnown, confirmations = 0, hasName = true) {
+export function renderHistoryLine({ number, at, who, what, what_each: whatEach = what, about }, isKnown, confirmations = 0, hasName = true) {
   const name = isKnown && about.length === 1 ? makeElement("a", { href: linkTo(about[0]), "data-key": number }, who) : who;
   const text = hasName ? [name, ` ${typeset(what)}`] : [typeset(whatEach)];
   if (confirmations) text.push(" ", makeElement("small", {}, `confirmed by ${count(confirmations, "peer")}`));

@@ -9,6 +9,7 @@ const UNNAMED_CHECK = "(other)";
 
 const isState = (word) => STATE_WORDS.includes(word);
 const hasHealth = (host, word) => host.health_words.some((each) => each.toLowerCase() === word);
+const hasInTag = (host, word) => Object.values(host.tags).some((value) => value.toLowerCase().includes(word));
 const searchText = ({ name, address, note, tags }) => [name, address, note, ...Object.entries(tags).map((tag) => tag.join("="))].join(" ").toLowerCase();
 
 /** Return a test for a glob with `*` and `?`. The lookaheads prevent backtracking, which could freeze the page. */
@@ -67,12 +68,14 @@ function findConditions(hosts, others, firstWord) {
 export function selectHosts(hosts, words) {
   const bare = words.filter((word) => !word.includes("="));
   const others = bare.filter((word) => !selectNamed(hosts, word).length && !resemblesHost(hosts, word));
-  const conditions = findConditions(hosts, others, bare[0]);
+  const inTags = others.filter((word) => !isState(word) && !hosts.some((host) => hasHealth(host, word)) && hosts.some((host) => hasInTag(host, word)));
+  const conditions = findConditions(hosts, others.filter((word) => !inTags.includes(word)), bare.find((word) => !inTags.includes(word)));
   const namesCheck = !conditions.every(isState);
   const groups = new Map();
   const add = (group, selected) => groups.set(group, new Set([...(groups.get(group) ?? []), ...selected]));
   for (const word of words) {
     if (word.includes("=")) add(...selectTagged(hosts, word));
+    else if (inTags.includes(word)) add(`text ${word}`, hosts.filter((host) => searchText(host).includes(word))); // as in `dead europe`
     else if (!conditions.includes(word)) add("name", selectNamed(hosts, word));
     else if (!isState(word)) add("health", hosts.filter((host) => hasHealth(host, word) || hasHealth(host, UNNAMED_CHECK)));
     else if (!(namesCheck && ANY_CHECK.includes(word))) add("health", hosts.filter((host) => hasHealth(host, word)));

@@ -73,7 +73,7 @@ export function updateRow(host, latest, now) {
   const row = rows.get(host.address);
   const isNew = Boolean(latest) && now - latest.at < MINUTE;
   const health = view.isStale ? `last known: ${host.health_text}` : healthWithDuration(host, now);
-  const texts = { __proto__: null, health, note: typeset(host.note || (isNew ? latest.what_each : "")) };
+  const texts = { __proto__: null, health, note: typeset(host.note || (isNew ? (latest.what_each ?? latest.what) : "")) };
   const key = [texts.health, texts.note, isNew, view.open === host.address].join("\n");
   if (row.renderedHost === host && row.key === key) return row; // the common case, which must be fast for 1,000 rows
   Object.assign(row, { renderedHost: host, key });

@@ -307,7 +307,8 @@ def test_healthy_is_never_searched_for_in_the_reasons(page: Page) -> None:
 
 @pytest.mark.parametrize("page", [_ALL_STATES], indirect=True)
 def test_a_state_selects_exactly_its_hosts(page: Page) -> None:
-    for words, names in [*BY_STATE.items(), ("for repair", "idle")]:
+    texts = {"for repair": "idle", "dead europe": "off", "healthy europe": "plain", "europe healthy": "plain"}
+    for words, names in (BY_STATE | texts).items():
         page.fill("#filter", words)
         assert sorted(page.locator("tbody tr[id] th").all_text_contents()) == names.split(), words
     page.fill("#filter", "left")
