@@ -93,7 +93,8 @@ def rotate_files(path: Path, fd: int, limits: LogSettings) -> None:
         # The last rename failed, as for a bind mount. A file like the first entry is logrotate's copy.
         own = _find_archives(path, recorded[2:])
     else:
-        own = _find_archives(path, recorded[1:])
+        # Nothing is found if a release without a ledger has replaced all archives since.
+        own = _find_archives(path, recorded[1:]) or _adopt_archives(path, limits)
     retained = own[: limits.rotate_keep - 1]
     for expired in own[len(retained) :]:  # first, because the ledger needs room on a full disk
         expired.unlink()

@@ -197,6 +197,14 @@ def test_without_a_ledger_only_archives_that_were_cut_at_the_size_limit_expire(
     assert (old not in read_files(path.parent).values()) == is_adopted
 
 
+def test_archives_that_were_made_during_a_rollback_expire(path):
+    fill_and_rotate(path, 1)
+    for number in (1, 2):
+        path.with_name(f"log.{number}").write_bytes(EVENT.ljust(4000, b"x"))
+    fill_and_rotate(path, 2)
+    assert len(read_archives(path)) == 2
+
+
 def test_a_log_that_cannot_be_renamed_syncs_once_and_leaves_logrotates_copy_alone(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
