@@ -8,7 +8,7 @@ import pytest
 
 from gossip import Cluster
 from tests.support.polling import wait_until
-from tests.support.processes import DEADLINE_S, HOST, free_ports
+from tests.support.processes import DEADLINE_S, HOST, Node, free_ports
 
 
 def test_a_worker_takes_nothing_until_its_seed_is_up() -> None:
@@ -51,6 +51,18 @@ def test_a_worker_waits_until_its_daemon_has_joined(caplog: pytest.LogCaptureFix
         assert (answer.text, answer.problem) == ("", "no member is in service")
         with Cluster(listen=seed):
             wait_until(lambda: worker.oldest(role="w") == worker.me)
+
+
+def test_an_attached_program_is_told_if_its_node_restarts_without_a_seed(spawn, caplog):
+    seed_port, port = free_ports(2)
+    seed = spawn(Node, seed_port)
+    node = spawn(Node, port, "--join", seed.address)
+    node.wait_event("member_added")
+    with Cluster.attach(node.address) as worker:
+        wait_until(lambda: worker.oldest(), "the join")
+        assert seed.stop() == node.stop() == 0
+        spawn(Node, port, "--join", seed.address)
+        wait_until(lambda: "neither leads nor owns keys" in caplog.text, lambda: caplog.text)
 
 
 def test_workers_with_one_list_of_seeds_have_one_leader() -> None:
