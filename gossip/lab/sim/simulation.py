@@ -140,6 +140,8 @@ class _Simulation:
         liars = scenario.liar_count
         victim = Address.parse(scenario.victim)
         pairs = (scenario.nodes - liars) * liars
+        founders = set(self._roster.addresses)  # a node that joins later is in none of the `pairs`
+        caught = sum(observer in founders for observer, _ in detection.liars_caught)
 
         def rounds(times: Iterable[float | None]) -> tuple[float, ...]:
             return tuple(took_s / self.interval_s for took_s in times if took_s is not None)
@@ -163,7 +165,7 @@ class _Simulation:
             wrong=detection.false_positives,
             strikes=detection.strikes,
             distrusted=detection.distrusted,
-            caught=len(detection.liars_caught) / pairs if pairs else 0.0,
+            caught=caught / pairs if pairs else 0.0,
             connections=self._connections,
             bytes=self._bytes,
             outside=sum(world.pulls_outside.values()),

@@ -18,7 +18,7 @@ from gossip.core.wire.record import sign_record
 from gossip.lab.sim.node import SimNode
 from gossip.lab.sim.results import RunResult, summarize_values
 from gossip.lab.sim.roster import Roster
-from gossip.lab.sim.scenario import ClockJump, Scenario, Stop
+from gossip.lab.sim.scenario import ClockJump, Newcomers, Scenario, Stop
 from gossip.lab.sim.simulation import run_scenario
 from gossip.lab.sim.world import SimulatedWorld
 from tests.support.simulated_nodes import start_cluster
@@ -156,3 +156,8 @@ def test_a_lie_about_loopback_addresses_causes_no_request() -> None:
     world.run_until(20.0)
     assert not received
     assert not [peer for peer in called if peer.is_loopback]
+
+
+def test_nodes_that_join_later_do_not_raise_the_share_of_caught_liars():
+    scenario = Scenario(nodes=5, liars=0.2, rounds=15, faults=(Newcomers(count=3),))
+    assert run_scenario(scenario).caught == 1.0
