@@ -22,7 +22,7 @@ import dns.message
 from gossip.common.util import terminal
 from gossip.lab.load.target import HOST, synthetic_members
 from gossip.lab.load.usage import read_cpu_s
-from tools.bench.rows import BenchRow, for_manual, format_misses, format_ms, format_table, row_with_baseline
+from tools.bench.rows import BenchRow, format_misses, format_ms, format_table, row_with_baseline
 from tools.bench.scale_node import NAME, ScaleNode, Size, await_members, make_history, start_node
 
 _FACTOR = 10
@@ -104,8 +104,7 @@ def measure(parts: Iterable[str] = Size._fields, usual: Size | None = None) -> l
             )
             label = f"pause during {activity}, {large}"
             pauses.append(row_with_baseline(label, [cost.pause_s], [_PAUSE_MAX_S], format_ms, "allowed", 1))
-    longest, *others = _list_worst(pauses)
-    return [*_list_worst(growths), for_manual(longest), *others]
+    return [*_list_worst(growths), *_list_worst(pauses)]
 
 
 def _list_worst(rows: Iterable[BenchRow]) -> list[BenchRow]:
