@@ -63,6 +63,7 @@ def test_an_attached_program_is_told_if_its_node_restarts_without_a_seed(spawn, 
         assert seed.stop() == node.stop() == 0
         spawn(Node, port, "--join", seed.address)
         wait_until(lambda: "neither leads nor owns keys" in caplog.text, lambda: caplog.text)
+        assert not worker.oldest()
 
 
 def test_workers_with_one_list_of_seeds_have_one_leader() -> None:
