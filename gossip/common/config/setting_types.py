@@ -280,15 +280,18 @@ class SettingType(Struct, frozen=True):
         known: dict[object, str] = {}
         seen = _REDACT_BY_TYPE.get(self.rule.text_type, str)
         errors = ItemErrors()
-        for number, item in enumerate(items, 1):
+        for item in items:
             try:
                 self.rule.check(item)
                 if same := known.get(identity(item)):
                     raise ValueError(f"expected each {what} once; {format_value(seen(same))} is the same")
                 known[identity(item)] = item
             except ValueError as error:
-                is_ambiguous = sum(seen(other) == seen(item) for other in set(items)) > 1  # once redacted
-                errors.add(format_value(seen(item)) + (f" (item {number})" if is_ambiguous else ""), error)
+                alike = [
+                    other for other in dict.fromkeys(items) if seen(other) == seen(item)
+                ]  # once redacted
+                place = f" ({alike.index(item) + 1} of {len(alike)} such items)" if len(alike) > 1 else ""
+                errors.add(format_value(seen(item)) + place, error)
         errors.raise_any()
         return items
 

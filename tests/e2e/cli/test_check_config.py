@@ -367,7 +367,7 @@ def test_one_run_names_every_refusal_in_a_list(service_file, capsys):
     service_file.write_text(f"notify.urls = {urls}")
     status, _, err = run([str(service_file)], capsys)
     assert status == 2 and all(name in err for name in ("UNSET_HOST", "UNSET_PATH", "UNSET_URL"))
-    assert err.count("sh -c") == 2
+    assert "(1 of 2 such items)" in err and "(2 of 2 such items)" in err
 
 
 @pytest.mark.parametrize("denied", ["SETTINGS_FILE", "DATA_DIR"])
