@@ -280,17 +280,15 @@ class SettingType(Struct, frozen=True):
         known: dict[object, str] = {}
         seen = _REDACT_BY_TYPE.get(self.rule.text_type, str)
         errors = ItemErrors()
-        for item in items:
+        for index, item in enumerate(items):
             try:
                 self.rule.check(item)
                 if same := known.get(identity(item)):
                     raise ValueError(f"expected each {what} once; {format_value(seen(same))} is the same")
                 known[identity(item)] = item
             except ValueError as error:
-                alike = [
-                    other for other in dict.fromkeys(items) if seen(other) == seen(item)
-                ]  # once redacted
-                place = f" ({alike.index(item) + 1} of {len(alike)} such items)" if len(alike) > 1 else ""
+                alike = [at for at, other in enumerate(items) if seen(other) == seen(item)]  # once redacted
+                place = f" ({alike.index(index) + 1} of {len(alike)} such items)" if len(alike) > 1 else ""
                 errors.add(format_value(seen(item)) + place, error)
         errors.raise_any()
         return items

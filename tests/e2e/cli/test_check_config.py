@@ -363,7 +363,7 @@ def test_an_invalid_tag_does_not_hide_a_fault_of_the_secret(service_file, capsys
 
 
 def test_one_run_names_every_refusal_in_a_list(service_file, capsys):
-    urls = ["https://${UNSET_HOST}/${UNSET_PATH}", "${UNSET_URL}", "exec:true a && b", "exec:true c && d"]
+    urls = ["https://${UNSET_HOST}/${UNSET_PATH}", "${UNSET_URL}", *["exec:true a && b"] * 2]
     service_file.write_text(f"notify.urls = {urls}")
     status, _, err = run([str(service_file)], capsys)
     assert status == 2 and all(name in err for name in ("UNSET_HOST", "UNSET_PATH", "UNSET_URL"))
