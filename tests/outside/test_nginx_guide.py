@@ -442,14 +442,13 @@ def test_ordinary_work_causes_no_alert(site: ContainerSite) -> None:
     wait_for_upstream(balancer, *webs)
 
     site.run_as_operator(f"gossipd roll role=web --at root@{balancer.ip} -- systemctl restart shop")
-    for web in webs:
+    for web in webs[:2]:
         web.run("gossipd drain")
     let_rounds_pass(balancer, 10)
     webs[0].run("gossipd undrain")
     slow_deploy = "sh -c 'systemctl stop shop; sleep 30; systemctl start shop'"
     site.run_as_operator(f"gossipd roll web-1 --at root@{balancer.ip} -- {slow_deploy}")
-    for web in webs[1:]:
-        web.run("gossipd undrain")
+    webs[1].run("gossipd undrain")
 
     for host in (*webs, balancer):
         host.run("systemctl stop gossipd")
@@ -462,6 +461,11 @@ def test_ordinary_work_causes_no_alert(site: ContainerSite) -> None:
     wait_for_upstream(balancer, *webs)
     let_rounds_pass(balancer, 10)
     assert [alert["event"] for alert in read_alerts(site)] == ["test"], read_alerts(site)
+
+    for web in webs:  # this is no ordinary work, because it takes the site down
+        web.run("gossipd drain")
+    wait_until(lambda: len(read_alerts(site)) > 1, "the alert")
+    assert read_alerts(site)[1]["text"].startswith("Health check site has been failing on lb-1")
 
 
 def test_removing_and_adding_a_web_server_causes_no_alert(site: ContainerSite) -> None:
