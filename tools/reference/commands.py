@@ -146,7 +146,9 @@ def _render_subcommand(
 
 def _render_usage(parser: CommandLineParser) -> list[str]:
     """Return the parser's own usage, or else its required arguments, as a code block; or nothing."""
-    required = [_format_action(action) for action in _visible_actions(parser) if action.required]
+    # Python 3.11 counts `[HOST...]` as required, and later versions do not.
+    shown = [each for each in _visible_actions(parser) if each.required or each.nargs == "*"]
+    required = [*map(_format_action, shown)]
     usage = parser.usage or (" ".join([parser.prog, *required, "[options]"]) if required else "")
     return [*(f"    {line.strip()}" for line in usage.splitlines()), ""] if usage else []
 
