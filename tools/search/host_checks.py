@@ -316,5 +316,7 @@ class Process(Run):
         undrained = {each.host for each in running if not each.is_drained}
         expected = undrained - flapping or undrained
         rows = select([*self.members(), *views.tombstones(self.now)], Query(), Policy())
+        if len(running) == 1 and not expected:  # a drained node without peers falls back to its last list
+            rows = [row for row in rows if row.status != "dead" or row.drained is not None]
         answer = sorted(str(self.identify(row.host_id)) for row in rows)
         require(answer == sorted(map(str, expected)), f"{self.host} answers with the wrong hosts: {answer}")

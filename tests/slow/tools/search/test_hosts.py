@@ -13,6 +13,7 @@ from gossip.core.membership.witnesses import Witnesses
 from gossip.core.merge import RecordMerger
 from gossip.core.peers import Member, Tenure, Tombstone
 from gossip.core.states import Evidence
+from gossip.core.views import selection
 from gossip.core.views.history import History
 from gossip.core.views.node_views import NodeViews
 from gossip.features.alerts.incidents import IncidentTracker
@@ -61,6 +62,12 @@ def test_a_seed_that_crashes_before_its_first_answer_is_no_violation():
 
 def test_a_displaced_hosts_leave_that_only_one_neighbour_knows_may_be_missed():
     assert search_hosts.play_steps(809983777, (1, *range(4, 11), 12, 14, *range(22, 27))) is None
+
+
+def test_a_drained_node_without_peers_may_list_a_dead_host_but_not_itself(monkeypatch):
+    assert search_hosts.play_steps(898963425, (1, 2)) is None
+    monkeypatch.setattr(selection, "_find_impairments", lambda view: ())
+    assert "wrong hosts: ['host-0']" in search_hosts.play_steps(898963425, (1, 2)).violation
 
 
 def test_a_witness_that_started_after_a_crash_may_hide_it(monkeypatch):
