@@ -3,8 +3,6 @@
 The package has an environment of its own for that Python, with all that a node needs, compiled.
 """
 
-from __future__ import annotations
-
 import gzip
 import shutil
 import subprocess

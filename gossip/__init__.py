@@ -12,8 +12,6 @@ The public names are imported lazily, on first use, because the daemon and short
 package too and do not need the library.
 """
 
-from __future__ import annotations
-
 import os
 
 if os.name == "nt":

@@ -4,8 +4,6 @@ This is a thin wrapper around the blocking API. Each blocking call runs in a thr
 streams wake the event loop with `call_soon_threadsafe`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import math
@@ -15,7 +13,7 @@ from contextlib import suppress
 from functools import partial
 from os import PathLike
 from types import TracebackType
-from typing import Any, Self, TypeVar, overload
+from typing import Any, Self, overload
 
 from gossip.client import cluster
 from gossip.client.arguments import normalize_tags
@@ -27,10 +25,6 @@ from gossip.client.process import install_signal_handlers
 from gossip.client.session import Session
 
 __all__ = ["Cluster", "Events", "Moves"]
-
-_Item = TypeVar("_Item")
-_Result = TypeVar("_Result")
-_Function = TypeVar("_Function", bound=Callable[[Question], object])
 
 
 class Cluster(cluster.Members):
@@ -205,7 +199,7 @@ class Cluster(cluster.Members):
         """Broadcast a UserEvent to all members that have these tags. Delivery is not confirmed."""
         await _run_in_thread(partial(self._cluster.send_event, name, text, **tags))
 
-    def answers(self, name: str, /) -> Callable[[_Function], _Function]:
+    def answers[Function: Callable[[Question], object]](self, name: str, /) -> Callable[[Function], Function]:
         """Return a decorator that registers a function as the handler for queries called `name`.
 
         The handler may be a coroutine function, and runs in the event loop. It may be registered before the
@@ -213,7 +207,7 @@ class Cluster(cluster.Members):
         See `gossip.Cluster.answers` for the rest.
         """
 
-        def decorate(function: _Function) -> _Function:
+        def decorate(function: Function) -> Function:
             self._query_handlers[name] = function
             if self._opened is not None:
                 register = partial(self._register_handler, asyncio.get_running_loop(), name)
@@ -255,7 +249,7 @@ class Cluster(cluster.Members):
         return await _run_in_thread(partial(self._cluster.ask, name, text, timeout_s=timeout_s, **tags))
 
 
-def _submit_to_new_thread(function: Callable[[], _Result]) -> Future[_Result]:
+def _submit_to_new_thread[Result](function: Callable[[], Result]) -> Future[Result]:
     """Call `function` in a new thread. The loop's default executor may be busy with the program's work."""
     executor = ThreadPoolExecutor(1, "gossip")
     try:
@@ -264,7 +258,7 @@ def _submit_to_new_thread(function: Callable[[], _Result]) -> Future[_Result]:
         executor.shutdown(wait=False)
 
 
-async def _run_in_thread(function: Callable[..., _Result], *args: object) -> _Result:
+async def _run_in_thread[Result](function: Callable[..., Result], *args: object) -> Result:
     """Await a blocking call in a new thread. Cancelling the task does not interrupt the call."""
     return await asyncio.wrap_future(_submit_to_new_thread(partial(function, *args)))
 
@@ -275,13 +269,13 @@ def _close_abandoned(opening: Future[cluster.Cluster]) -> None:
         opening.result().close()
 
 
-class _Stream(AsyncIterator[_Item]):
+class _Stream[Item](AsyncIterator[Item]):
     """An async iterator over a blocking Stream.
 
     `subscribe` receives a wake-up callback, which any thread may call, and returns the Stream to read.
     """
 
-    def __init__(self, subscribe: Callable[[Callable[[], None]], BlockingIterator[_Item]]) -> None:
+    def __init__(self, subscribe: Callable[[Callable[[], None]], BlockingIterator[Item]]) -> None:
         self._loop = asyncio.get_running_loop()
         self._changed = asyncio.Event()
         self._source = subscribe(self._wake)
@@ -290,7 +284,7 @@ class _Stream(AsyncIterator[_Item]):
         with suppress(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(self._changed.set)
 
-    async def __anext__(self) -> _Item:
+    async def __anext__(self) -> Item:
         """Wait for the next item. Stop once the Cluster is closed; raise NodeGone if the node exited."""
         while True:
             self._changed.clear()

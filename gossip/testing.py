@@ -9,8 +9,6 @@ True
 The nodes run the real protocol code, on the simulator's network and virtual clock.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import count, permutations, product
@@ -53,7 +51,7 @@ from gossip.server.commands.trace import event_subject, format_event_json, is_pu
 
 __all__ = ["World"]
 
-_Programs = Cluster | Iterable[Cluster]
+type _Programs = Cluster | Iterable[Cluster]
 _STEP_S = 0.02
 _PROPAGATION_S = 0.2  # virtual time for an update to reach all nodes
 _SETTLE_TIMEOUT_S = 600.0  # virtual time after which waiting for a condition gives up

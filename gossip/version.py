@@ -7,8 +7,6 @@ before the next one.
 The build (pyproject.toml) loads this file to call `full_version`, so it imports only the standard library.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Shared fixtures and pytest hooks: nodes that stop with their test."""
 
-from __future__ import annotations
-
 import gc
 import os
 import shutil

@@ -10,8 +10,6 @@ long rounds, rarely renew their streams, and keep no tombstones or audit trails.
 detect failures as usual. With `--observers` equal to `--stable`, all stable members are observed.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Callable, Iterator, Sequence

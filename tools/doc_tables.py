@@ -3,8 +3,6 @@
 A table called NAME lives between the markers `<!-- NAME -->` and `<!-- end of NAME -->`.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import re

@@ -4,8 +4,6 @@ Each host has a core of its own, and handshakes take CPU time (`gossip/lab/sim/c
 with full member tables, because forming one of 1,000 nodes takes a million simulated handshakes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import permutations
 from math import inf

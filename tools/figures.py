@@ -4,8 +4,6 @@ Each `measure_*` function returns a value and a line that reports it. `--scale 0
 and hours. The times are simulated, so the targets hold on any host.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial

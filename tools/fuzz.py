@@ -4,8 +4,6 @@ Each parser in `tests/support/parsers.py` runs in its own process. Inputs that r
 `.fuzz/`, and seed the next run. Add every failing input to `FOUND` in that file.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

@@ -3,8 +3,6 @@
 A single node with a large synthetic table comes from the load tester's `spawn_node` instead.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

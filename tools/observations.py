@@ -3,8 +3,6 @@
 Both parsers yield observations under gossipd's event names. The kinship program logs in gossipd's format.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator

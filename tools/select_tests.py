@@ -11,8 +11,6 @@ For each file that differs from COMMIT, the first of these rules that finds anyt
 The selected paths go to standard output. Files for which no test was found are named on standard error.
 """
 
-from __future__ import annotations
-
 import ast
 import subprocess
 import sys

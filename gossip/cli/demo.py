@@ -1,7 +1,5 @@
 """`gossipd demo`: its arguments."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from gossip.cli.node import LOG_FILE_HELP, add_common_options, settings_from_options

@@ -1,7 +1,5 @@
 """`gossipd events`: describe the events in the log, for a terminal."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import textwrap

@@ -1,7 +1,5 @@
 """Ctrl-C and SIGTERM during start-up, before the node has installed its handlers."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

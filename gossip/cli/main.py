@@ -13,8 +13,6 @@ Exit statuses:
 - 130: interrupted before the node had stopped
 """
 
-from __future__ import annotations
-
 import gc
 import signal
 import sys

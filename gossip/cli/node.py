@@ -4,8 +4,6 @@ This module is imported before gevent's monkey patches, so that `--help` is quic
 imported after the patches, so most imports here are deferred.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -1,7 +1,5 @@
 """`gossipd settings`, `events` and `files`: print reference material. None of them needs a running node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from gossip.cli.interrupts import defer_interrupt

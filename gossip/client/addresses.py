@@ -1,7 +1,5 @@
 """Choose the address on which a program's own node listens."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket

@@ -1,14 +1,12 @@
 """Convert the arguments of `Cluster` into settings and tags for its node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from os import PathLike, fspath
 from typing import Any
 
 from gossip.client.members import Refused
 
-SettingsBySection = Mapping[str, Mapping[str, Any]]  # by section, as in config/gossipd.toml
+type SettingsBySection = Mapping[str, Mapping[str, Any]]  # by section, as in config/gossipd.toml
 
 
 def merge_settings(

@@ -1,13 +1,11 @@
 """`Cluster`, the blocking API with which a program joins a cluster, reads its members and messages them."""
 
-from __future__ import annotations
-
 import json
 import weakref
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from os import PathLike
 from types import TracebackType
-from typing import Any, NoReturn, Self, TypeVar, overload
+from typing import Any, NoReturn, Self, overload
 
 from gossip.client.arguments import merge_settings, normalize_tags
 from gossip.client.connection import connect_to_node
@@ -39,7 +37,6 @@ _CHANGE_VISIBLE_TIMEOUT_S = 1.0
 _NO_WAIT_RESOLVE_TIMEOUT_S = 0.1  # the longest that DNS may block `Cluster(wait=False)`
 _QUERY_TIMEOUT_MAX_S = 600.0  # the longest timeout that a node accepts for a query
 _NOBODY_PROBLEM = "no member is in service"
-_Function = TypeVar("_Function", bound=QueryHandler)
 
 
 class Members:
@@ -374,7 +371,7 @@ class Cluster(Members):
         """
         self.session.run_command("event", *_tag_options(self, tags), "--", name, text)
 
-    def answers(self, name: str, /) -> Callable[[_Function], _Function]:
+    def answers[Function: QueryHandler](self, name: str, /) -> Callable[[Function], Function]:
         """Return a decorator that registers a function as the handler for queries called `name`.
 
         The handler receives a Question, and `str()` of its result is the answer (None is ""). It runs in a
@@ -391,7 +388,7 @@ class Cluster(Members):
         ['4']
         """
 
-        def decorate(function: _Function) -> _Function:
+        def decorate(function: Function) -> Function:
             self._query_handlers.add(name, function)
             self.session.register_handlers(self._query_handlers)
             return function

@@ -1,7 +1,5 @@
 """Connect to a node's control socket, and translate its failures into the library's exceptions."""
 
-from __future__ import annotations
-
 import socket
 import sys
 from collections.abc import Iterator, Sequence

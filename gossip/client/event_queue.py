@@ -1,23 +1,19 @@
 """The event stream that `Cluster.events` returns: a bounded, thread-safe queue per subscriber."""
 
-from __future__ import annotations
-
 import os
 import threading
 from abc import abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import TypeVar
 
 from gossip.client.callbacks import run_callback
 from gossip.client.members import Event, EventsLost, GossipError, Member, NodeGone
 from gossip.client.timeouts import to_lock_timeout
 
 _WAKE_DESCRIPTION = "the `wake` callback of events()"
-_Item = TypeVar("_Item")
 
 
-class BlockingIterator(Iterator[_Item]):
+class BlockingIterator[Item](Iterator[Item]):
     """A blocking iterator that can also be read with a timeout.
 
     `is_over` becomes True when no more items will be added. Buffered items can still be read.
@@ -26,14 +22,14 @@ class BlockingIterator(Iterator[_Item]):
     is_over = False
 
     @abstractmethod
-    def take(self, timeout_s: float | None = None) -> _Item | None:
+    def take(self, timeout_s: float | None = None) -> Item | None:
         """Return the next item, or None after `timeout_s` or once the Cluster is closed and nothing is left.
 
         Without a timeout, wait forever. Raise NodeGone if the node has exited or the stream was inherited
         through a fork, and NodeFailed if the node never started.
         """
 
-    def __next__(self) -> _Item:
+    def __next__(self) -> Item:
         """Wait for the next item. Stop once the Cluster is closed; raise NodeGone if the node exited."""
         item = self.take()
         if item is None:

@@ -4,12 +4,10 @@ Members and events are immutable, and can be hashed, compared and pickled. `Memb
 with other fields than the one of templates (`gossip.common.control.members`), so the two cannot be merged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from time import time
-from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeAlias
+from typing import TYPE_CHECKING, Any, Literal, NoReturn
 
 from gossip.common.control.rows import MemberRow
 from gossip.core.views.selection import (
@@ -145,7 +143,7 @@ class Instance:
 
 if TYPE_CHECKING:  # a union lets type checkers verify that a `match` is exhaustive
     _Base = object
-    Event: TypeAlias = "MemberJoined | MemberUpdated | MemberLeft | MemberDead | UserEvent | EventsLost"
+    type Event = MemberJoined | MemberUpdated | MemberLeft | MemberDead | UserEvent | EventsLost
 else:
 
     class Event:

@@ -1,7 +1,5 @@
 """Track which keys change their owner when members join, leave, or change their tags or health."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any

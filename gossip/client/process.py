@@ -9,8 +9,6 @@ The node's JSON log is forwarded to the Python logger `gossip`. `addresses` choo
 lets it leave gracefully when the program receives SIGTERM or SIGHUP.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os
@@ -278,7 +276,7 @@ def _forward_log(sock: socket.socket) -> None:
                 name = event["event"]
                 node = event["node"]
                 level = event["level"].upper()
-            except (ValueError, LookupError, TypeError):  # not an event, so probably output of Python itself
+            except ValueError, LookupError, TypeError:  # not an event, so probably output of Python itself
                 LOG.error("%s", line.decode("utf-8", "replace").rstrip())
                 continue
             message = f"{node}: {_describe_event(event)}"

@@ -1,7 +1,5 @@
 """The registry of the functions with which a program answers queries (`Cluster.answers`)."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Callable

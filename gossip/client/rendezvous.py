@@ -10,8 +10,6 @@ Scoring every member is slow in a large cluster, so the winner is cached per key
 revision. While that winner remains a member, only members added since that revision need to be scored.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping, Sequence, Set

@@ -5,8 +5,6 @@ each event. The replica compares each row with its snapshot and derives the libr
 MemberDead, ...) from the difference, so the events always agree with `members()`.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace

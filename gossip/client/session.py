@@ -4,8 +4,6 @@ The session is separate from the Cluster and holds no reference to it. The Clust
 collected while the feed's thread runs, which is the signal for the node to leave.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import sys

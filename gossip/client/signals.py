@@ -5,8 +5,6 @@ A handler is installed only where the signal still has its default action, so th
 handling is never replaced. uvicorn is a special case, because it re-raises the signal after its own shutdown.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import signal

@@ -1,7 +1,5 @@
 """An immutable snapshot of the live members, which the program's threads read without locks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from time import monotonic
@@ -14,7 +12,7 @@ from gossip.client.rendezvous import MemberSelection, OwnerCache
 from gossip.core.views.selection import Availability, Fallback, Policy, Query, Tier, select
 
 _CACHED_FILTERS_MAX = 100  # how many different tag filters are cached
-_TagFilter = tuple[tuple[str, str], ...]
+type _TagFilter = tuple[tuple[str, str], ...]
 
 
 class RetainedHost(NamedTuple):

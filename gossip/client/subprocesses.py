@@ -1,7 +1,5 @@
 """Helpers for running gossipd as a subprocess, shared by the library and the load tester."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Timeouts for which both None and infinity mean "wait forever"."""
 
-from __future__ import annotations
-
 import math
 import threading
 import time

@@ -4,8 +4,6 @@ It pulls, verifies and merges like any other node, and is honest while no attack
 simulator run this class, because an attack can be switched on at any time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from random import Random
 

@@ -4,8 +4,6 @@ Callers that count failures use `backoff_s`; callers that remember only their pr
 `next_backoff_s`. Nodes that may fail together should add jitter, so that they do not all retry at once.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 _DOUBLINGS_MAX = 60  # reaches any practical limit, and cannot overflow a float

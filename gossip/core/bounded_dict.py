@@ -3,15 +3,8 @@
 Results of pure functions are cached with `functools.lru_cache` instead.
 """
 
-from __future__ import annotations
 
-from typing import TypeVar
-
-_K = TypeVar("_K")
-_V = TypeVar("_V")
-
-
-def put_bounded(table: dict[_K, _V], key: _K, value: _V, max_size: int) -> bool:
+def put_bounded[K, V](table: dict[K, V], key: K, value: V, max_size: int) -> bool:
     """Insert `key` as the newest item, evicting the oldest beyond `max_size`. Return whether it is new."""
     is_new = key not in table
     table.pop(key, None)
@@ -20,7 +13,7 @@ def put_bounded(table: dict[_K, _V], key: _K, value: _V, max_size: int) -> bool:
     return is_new
 
 
-def evict_oldest(table: dict[_K, _V], max_size: int) -> None:
+def evict_oldest[K, V](table: dict[K, V], max_size: int) -> None:
     """Remove the items that were inserted first, until at most `max_size` remain."""
     while len(table) > max_size:
         del table[next(iter(table))]

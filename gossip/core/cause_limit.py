@@ -4,8 +4,6 @@ Behind a load balancer, a collector may answer 401 and 503 in turn, and the outp
 contain the time. Every attempt then has a new cause, and reporting each would flood the log.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 _BURST: Final = 4

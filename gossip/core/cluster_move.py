@@ -11,8 +11,6 @@ host that moves finds the first one in production, at an address that it remembe
 If no seed answers, the node stays in its cluster, and refuses a seed that later turns out to be in another.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Every handler of `Node` returns an `Output`. The driver performs the effects in 
 results through the handlers that each effect names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from enum import StrEnum
 from typing import NamedTuple
@@ -15,7 +13,7 @@ from msgspec import Struct
 from gossip.core.events import Event, PullFailed, PullFinished, RequestPurpose
 from gossip.core.wire.address import Address
 
-ReplyStep = bytes | float  # one step of a long reply: bytes to send, or seconds to wait
+type ReplyStep = bytes | float  # one step of a long reply: bytes to send, or seconds to wait
 
 
 class BufferedReply(Iterator[bytes]):
@@ -129,7 +127,7 @@ class ListenOnAliases(Struct, frozen=True):
     addresses: tuple[Address, ...]
 
 
-Effect = (
+type Effect = (
     SendRequest
     | CancelRequest
     | OpenStream

@@ -3,8 +3,6 @@
 They are declared like those in `events.py`.
 """
 
-from __future__ import annotations
-
 from gossip.core.events import Event
 from gossip.core.wire.address import Address
 

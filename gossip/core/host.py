@@ -10,8 +10,6 @@ hosts, whatever they share (`membership/succession.py`).
 refers to a host by a `HostId`: the address while the host holds it, and a `DisplacedHost` afterwards.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote
 
@@ -52,7 +50,7 @@ class DisplacedHost(NamedTuple):
         return f"{self.address}/{self.name.replace('%', '%25').replace(' ', '%20')}"
 
 
-HostId = Address | DisplacedHost
+type HostId = Address | DisplacedHost
 
 
 def address_of(host: HostId) -> Address:

@@ -11,8 +11,6 @@ A legacy peer differs from a native one in four ways (PROTOCOL.md, section 1):
 `Member.protocol` and `Tombstone.protocol` say which kind a peer is. `wire/legacy_table.py` parses the table.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Mapping

@@ -4,8 +4,6 @@
 and refutations with the streams and requests of `dissemination/`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from gossip.core.detection.indirect_probe import IndirectProbes

@@ -10,8 +10,6 @@ A record must also agree with its member's certificate (`membership/bindings.py`
 With `gossip.trust = "hearsay"`, the newest entry for a member wins from any source, as in Pygossip.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec import Struct

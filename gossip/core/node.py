@@ -19,8 +19,6 @@ end, and `liveness.py` exchanges acks and refutations. Most handlers end in `_fi
 has become due and sets the wake-up timer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from math import ceil, inf
 from random import Random

@@ -4,8 +4,6 @@ A snapshot records its origin. No single trait proves a copy: hosts are renumber
 ID changes when a disk moves. A node that differs from the origin in two traits is another node.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from gossip.core.wire.address import Address

@@ -4,8 +4,6 @@ Each holds the address's state (`states.py`) and the facts that decide its next 
 another of the three groups, the object is replaced, and its facts go with it. Times are monotonic seconds.
 """
 
-from __future__ import annotations
-
 from enum import Enum, IntEnum, auto
 from math import inf
 
@@ -276,7 +274,7 @@ class Tombstone(Struct):
         return "routine" if reason == self.last_failure else "known"
 
 
-Peer = Candidate | Member | Tombstone
+type Peer = Candidate | Member | Tombstone
 
 
 class Details(Struct, frozen=True):

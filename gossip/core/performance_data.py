@@ -7,8 +7,6 @@ value is `…` if its label looks like a secret's.
 The patterns are not compiled here, because a node without checks needs none of them.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 # No group is possessive, because Python 3.11.2 matches such groups wrongly.

@@ -1,7 +1,5 @@
 """The events of announced problems (`wire/problem_rows.py`). They are declared like those in `events.py`."""
 
-from __future__ import annotations
-
 from gossip.core.events import Event
 from gossip.core.wire.address import Address
 

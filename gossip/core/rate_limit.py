@@ -1,7 +1,5 @@
 """A token bucket per key, for what a peer may ask of this node in bursts but not constantly."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 
 from gossip.core.bounded_dict import put_bounded

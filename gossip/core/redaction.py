@@ -8,8 +8,6 @@ Other text, such as a server's answer, has no known structure. `redact_secrets` 
 for credentials in it, and can miss others.
 """
 
-from __future__ import annotations
-
 import re
 
 from gossip.core.sink_schemes import COLLECTOR_SCHEMES

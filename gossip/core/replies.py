@@ -9,8 +9,6 @@ The table changes in one of two places. `Membership.change_state` (`membership/l
 suspects and removes the peer. `RecordMerger` (`merge.py`) stores newer records, the peer's own and relayed.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from msgspec import Struct, field
@@ -142,8 +140,8 @@ class Obsolete(Struct, frozen=True):
     """The peer got a tombstone while the request was open."""
 
 
-UnknownAffiliation = NeedsTable | MayBeJoining | ForeignSeed
-Outcome = (
+type UnknownAffiliation = NeedsTable | MayBeJoining | ForeignSeed
+type Outcome = (
     Answered | Leaving | NotAdmitted | Contradicting | Invalid | OtherCluster | UnknownAffiliation | Obsolete
 )
 

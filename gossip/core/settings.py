@@ -6,10 +6,8 @@ there; `gossip/common/config/` parses and validates it from its declaration. Dur
 or `_rounds` (multiples of `gossip.interval_s`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Annotated, Any, Final, Literal, NamedTuple, TypeVar, get_args
+from typing import Annotated, Any, Final, Literal, NamedTuple, get_args
 
 from msgspec import Struct, field
 
@@ -400,7 +398,6 @@ Module = Literal[
     "log",
     "process",
 ]
-_Choice = TypeVar("_Choice", bound=str)
 LEVELS: Final[tuple[Level, ...]] = get_args(Level)  # the least important first
 MODULES: Final[tuple[Module, ...]] = get_args(Module)
 
@@ -423,7 +420,7 @@ def parse_module_level(text: str) -> tuple[Module, Level]:
     return _require_choice("module", module, MODULES), _require_choice("level", level, LEVELS)
 
 
-def _require_choice(what: str, text: str, choices: Sequence[_Choice]) -> _Choice:
+def _require_choice[Choice: str](what: str, text: str, choices: Sequence[Choice]) -> Choice:
     """Return the choice equal to `text`; if there is none, raise ValueError about an unknown `what`."""
     for choice in choices:
         if choice == text:

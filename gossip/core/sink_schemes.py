@@ -1,12 +1,10 @@
 """What each URL scheme in `log.sinks` means. No other module infers anything from a scheme's spelling."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, Literal, NamedTuple
 
-SinkFormat = Literal["json", "syslog", "loki", "otlp"]
-TransportKind = Literal["local", "tcp", "udp", "unix", "http", "relp"]
+type SinkFormat = Literal["json", "syslog", "loki", "otlp"]
+type TransportKind = Literal["local", "tcp", "udp", "unix", "http", "relp"]
 
 LOKI_PATH: Final = "/loki/api/v1/push"
 OTLP_PATH: Final = "/v1/logs"

@@ -5,8 +5,6 @@ times mean nothing after a restart, so tombstones are stored with Unix times and
 The encoded field names are a stored format; `server/older_formats.py` fills in what older releases omit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from math import inf
 from typing import Any

@@ -23,8 +23,6 @@ Flapping and health are not states; they describe a member in any state. Nor is 
 node's "state", which is `entry.state`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Set
 from enum import StrEnum, auto
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Normalise text that users type, and format untrusted text so that it is safe to print."""
 
-from __future__ import annotations
-
 import re
 from math import floor, isfinite, log10
 from unicodedata import normalize

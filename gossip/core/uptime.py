@@ -5,8 +5,6 @@ is X seconds greater, at least X seconds have passed here since that beginning. 
 in the same way. Every error, such as a slow reply or drift, makes a reading look older than it is.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from gossip.core.wire.messages import Uptime

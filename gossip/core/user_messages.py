@@ -12,12 +12,10 @@ Events are flooded on streams, and anti-entropy repairs losses: the cache is bat
 and each batch contributes to the digest of one bucket.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Mapping, Sequence, Set
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -53,7 +51,6 @@ _MAX_AGE_S = 60
 _MAX_PER_SENDER = 100
 _SHARED_QUOTA = 4096
 _EMPTY_TEXT = b"-"
-_Key = TypeVar("_Key")
 _NAME = re.compile(r"[A-Za-z0-9._:-]{1,64}", re.ASCII)
 _LINE = re.compile(
     rb"#(event|question) (\S{3,47}) ([1-9][0-9]{0,14}) ([A-Za-z0-9._:-]{1,64}) ([\x21-\x7e]{1,512}) "
@@ -369,6 +366,6 @@ class UserMessages:
         self.revision += 1
 
 
-def _has_used_share(counts: Counter[_Key], key: _Key) -> bool:
+def _has_used_share[Key](counts: Counter[Key], key: Key) -> bool:
     """Return whether `key`, which has a count, has reached an equal share of `_SHARED_QUOTA`."""
     return counts[key] >= _SHARED_QUOTA // len(counts)

@@ -12,8 +12,6 @@ which is many times faster than encoding them with dnspython. UDP responses are 
 to prevent amplification attacks.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -71,7 +69,8 @@ _INDEXES = {_NAME_TAG: Index.NAME, _ADDRESS_TAG: Index.ADDRESS}
 _RECORD_BYTES_MIN = 16  # an A record
 _ADDRESS_TYPES = (RdataType.A, RdataType.AAAA)
 
-_Records = tuple[dict[int, list[bytes]], list[bytes]]  # a name's records by type, and its additional records
+# A name's records by type, and its additional records.
+type _Records = tuple[dict[int, list[bytes]], list[bytes]]
 
 
 class EncodedMember(NamedTuple):
@@ -267,7 +266,7 @@ class DnsZone:
         try:
             request = dns.message.from_wire(query[: QUERY_MAX + 1])
             (question,) = request.question
-        except (dns.exception.DNSException, ValueError):
+        except dns.exception.DNSException, ValueError:
             return _encode_rejection(query, Rcode.FORMERR)
         max_bytes = (
             _STREAM_MAX if max_bytes is None else min(max_bytes, max(request.payload, _PLAIN_DATAGRAM_MAX))

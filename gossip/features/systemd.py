@@ -7,8 +7,6 @@
   reopened: with no descriptor free, that would fail and the watchdog would kill a healthy node.
 """
 
-from __future__ import annotations
-
 from time import CLOCK_MONOTONIC, clock_gettime_ns
 
 import gevent

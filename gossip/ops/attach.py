@@ -3,8 +3,6 @@
 The exit statuses are those of `gossip.ops.call`.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

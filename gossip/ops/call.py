@@ -7,8 +7,6 @@ Scripts run `call` every few seconds, so it must start fast. This module therefo
 `gossip.server.commands` only on the paths that need it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys
@@ -216,7 +214,7 @@ def _is_stuck(client: ControlClient) -> bool:
 
     try:
         fd = os.pidfd_open(client.find_local_pid())
-    except (OSError, AttributeError):  # it has ended, it is in another container, or this is not Linux
+    except OSError, AttributeError:  # it has ended, it is in another container, or this is not Linux
         return False
     try:
         return not select([fd], [], [], HUNG_S)[0]

@@ -1,7 +1,5 @@
 """The subcommand `gossipd notify --test`, which sends a test alert to every receiver."""
 
-from __future__ import annotations
-
 import shlex
 import socket
 import sys

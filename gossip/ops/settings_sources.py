@@ -1,7 +1,5 @@
 """Say which settings files a command has read, so that its "OK" is not taken to cover other files."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
@@ -38,7 +36,7 @@ class SettingsSources(NamedTuple):
 
 
 # Turns a node's command-line options into its settings. Raises ConfigError.
-PlannedLoader = Callable[[Sequence[str]], tuple[Settings, SettingsSources]]
+type PlannedLoader = Callable[[Sequence[str]], tuple[Settings, SettingsSources]]
 
 
 def has_service_file() -> bool:

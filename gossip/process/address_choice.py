@@ -11,8 +11,6 @@ So the candidate must have a route to the cluster, or else replace the node's IP
 an IP that the host has only just received.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 

@@ -5,8 +5,6 @@ the node does not change its address in place. It leaves gracefully and starts a
 decides when.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

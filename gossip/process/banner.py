@@ -1,7 +1,5 @@
 """The start-up banner: where the node listens, and what a new user can do next."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Sequence

@@ -5,8 +5,6 @@ another process writes to, and sends the event straight to the collectors. Start
 would delay the exit by the seconds that a TCP confirmation takes.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import stat

@@ -5,8 +5,6 @@ terminal emulators send the signal first and close afterwards. A node that outli
 signal, as after `disown`, no longer depends on that terminal.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import suppress

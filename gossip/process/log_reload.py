@@ -1,7 +1,5 @@
 """Keep a process's log in step with the settings of its first node."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import suppress

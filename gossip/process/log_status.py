@@ -3,8 +3,6 @@
 Failures are also reported on the local terminal, because the log events about them may not arrive.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 

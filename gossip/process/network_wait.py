@@ -1,7 +1,5 @@
 """Choose a starting node's address, and wait for it if the network is not up yet."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

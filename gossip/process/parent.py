@@ -5,8 +5,6 @@ program writes to the pipe, and no longer stops on a signal: systemd signals all
 once, and the program may need its node to finish its work.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from contextlib import suppress

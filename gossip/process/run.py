@@ -4,8 +4,6 @@ A process normally runs one node; the demo runs several. Each node runs its heal
 owns the shell and the other features. The process ends when any node stops.
 """
 
-from __future__ import annotations
-
 import gc
 import math
 import os
@@ -68,7 +66,7 @@ if TYPE_CHECKING:
     from gossip.features.shell.local import PromptLogSink
     from gossip.features.web.site import WebSite
 
-PrintLine = Callable[[str], None]
+type PrintLine = Callable[[str], None]
 _START_ERRORS = (ConfigError, LogOpenError, OSError, SnapshotStoreError, StartError)
 
 

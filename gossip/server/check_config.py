@@ -4,8 +4,6 @@
 node cannot run with, and warns about the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 

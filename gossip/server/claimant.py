@@ -6,8 +6,6 @@ key of its own. A node is a copy if `find_copy_evidence` says so, or if the orig
 A node with new seeds may also have moved to another cluster (`seed_check.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from functools import cache
@@ -86,7 +84,7 @@ class _Claimant:
         try:
             with closing(SnapshotStore(str(self._store.directory), former)) as other:
                 return self._examine(other)
-        except (_SetAsideError, NewerSnapshotError):
+        except _SetAsideError, NewerSnapshotError:
             raise
         except SnapshotStoreError as error:  # a running node has locked the file, or it is another user's
             return Claim(None, [daemon_events.OwnKeyGenerated(former, str(error))])
@@ -200,7 +198,7 @@ def _probe_public_key(address: Address, source: str | None, tls: TlsPolicy | Non
     reply = b""
     try:
         connection = connect(address, ASK, deadline, source, tls)
-    except (TlsError, ConnectionResetError):
+    except TlsError, ConnectionResetError:
         return b""
     except OSError:
         return None

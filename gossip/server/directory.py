@@ -5,14 +5,12 @@ informer does. Entries are indexed by *topic*, such as a service or a tag. An an
 is kept until a host in that topic changes. An entry that time alone will change is read again at that time.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Iterable
 from enum import Enum, auto
 from heapq import heappop, heappush
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 from weakref import WeakValueDictionary
 
 from gevent.event import Event as Flag
@@ -35,7 +33,6 @@ if TYPE_CHECKING:
 ANSWER_BYTES_MAX: Final = 16 << 20  # of all kept answers; the latest is kept whatever its size
 _OVERHEAD_BYTES: Final = 2048  # of an answer, for its key and its objects
 _ROW_BYTES: Final = 256  # of an instance in a report
-_Answer = TypeVar("_Answer")
 
 
 class Index(Enum):
@@ -48,7 +45,7 @@ class Index(Enum):
     ADDRESS = auto()  # by `Address.label`
 
 
-Topic = tuple[Index | str, str]  # an index or a tag's name, and a value; both in lower case
+type Topic = tuple[Index | str, str]  # an index or a tag's name, and a value; both in lower case
 ALL_HOSTS: Final = (Index.HOSTS, "")
 ALL_SERVICES: Final = (Index.SERVICE, "")
 
@@ -137,9 +134,9 @@ class Directory:
         """Return a number that changes whenever the hosts of a topic do."""
         return self._find(topic).state_revision if with_state else self._find(topic).revision
 
-    def remember(
-        self, key: Hashable, revision: int, build: Callable[[], _Answer], measure: Callable[[_Answer], int]
-    ) -> _Answer:
+    def remember[Answer](
+        self, key: Hashable, revision: int, build: Callable[[], Answer], measure: Callable[[Answer], int]
+    ) -> Answer:
         """Return the answer `key`, calling `build` unless it is kept for `revision`.
 
         `build` must read the directory before it first yields. `measure` estimates an answer's bytes.
@@ -156,7 +153,7 @@ class Directory:
             self.forget(next(iter(self._answers)))
         self._answers[key] = kept
         self._answer_bytes += kept[1]
-        return cast(_Answer, kept[2])
+        return cast(Answer, kept[2])
 
     def forget(self, key: Hashable) -> None:
         """Drop an answer, if it is kept."""

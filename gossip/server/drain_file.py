@@ -10,8 +10,6 @@ file names the directory that has the other copy. If the node is undrained while
 directory, the file stays, without a reason, until it has cancelled the drain in that snapshot.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os
@@ -186,7 +184,7 @@ def _read(path: Path) -> _StoredDrain | None:
         return None
     try:
         return msgspec.json.decode(path.read_bytes(), type=_StoredDrain)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return _StoredDrain(since=int(os.path.getmtime(path)))
 
 

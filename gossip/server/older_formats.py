@@ -15,14 +15,12 @@ Early releases also had only a text for the failing checks in the history (`upgr
 secrets into the names of the spool's offset files (`rename_offset_file`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import product
 from pathlib import Path
 from time import time
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -41,8 +39,6 @@ from gossip.core.wire.record import parse_record
 CHECK_STATE_SUFFIXES: Final = (".starting", ".abandoned")
 _LISTING_S: Final = 45.0  # a fallback check lists a host 10 s after its leave, and a poll may come 30 s later
 _ROUNDING_S: Final = 2.0  # the start of a problem is in whole seconds
-
-_Peer = TypeVar("_Peer", PersistedMember, PersistedTombstone)
 
 
 def upgrade_snapshot(snapshot: Snapshot, own_name: str) -> Snapshot:
@@ -71,7 +67,7 @@ def origin_of(snapshot: Snapshot) -> Origin:
     return Origin(name=next(names, None))
 
 
-def _parse_record_again(peer: _Peer) -> _Peer:
+def _parse_record_again[PeerT: (PersistedMember, PersistedTombstone)](peer: PeerT) -> PeerT:
     """Take a record from its signed line, because the writer may have omitted or ignored some of that."""
     if record := peer.record:
         return replace(peer, record=parse_record(record.line) or record)

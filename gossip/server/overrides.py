@@ -1,7 +1,5 @@
 """Find the values that a node uses instead of its settings: those of shell commands and its certificate."""
 
-from __future__ import annotations
-
 from gossip.common.config.loader import get_setting_value
 from gossip.core.settings import Settings
 from gossip.core.wire.binding import Binding

@@ -4,8 +4,6 @@ A change is validated first and then applied as a whole, in the steps of `reload
 a restart keep their values and are reported as pending.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping, Sequence
 
@@ -38,7 +36,7 @@ from gossip.server.reload_steps import Participant, SettingsUpdate, run_steps
 from gossip.server.requirements import find_program_faults, find_runtime_faults
 from gossip.server.restart_rules import find_applicable, is_applied_by_command
 
-SettingsListener = Callable[[Settings], object]
+type SettingsListener = Callable[[Settings], object]
 
 
 class ConfigReloader:

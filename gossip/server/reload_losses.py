@@ -1,7 +1,5 @@
 """Warn about the hosts that new settings take out of a running node's service discovery."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from gossip.common.presentation.outage_text import format_host_name, list_names

@@ -4,8 +4,6 @@ Every participant finishes a step before the next step begins. So a participant 
 whatever its position, and no other has changed anything by then.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 

@@ -4,8 +4,6 @@ A start, `--check-config` and `doctor` all use these checks, so they find the sa
 nothing. Conditions that may change before the start are left out: free ports, locks and name resolution.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat
@@ -240,7 +238,7 @@ def _file_mode(path: Path) -> int:
     """
     try:
         return path.stat().st_mode
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return 0
 
 

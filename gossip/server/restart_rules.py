@@ -3,8 +3,6 @@
 These are the settings marked `Restart`, with the exceptions that depend on other settings.
 """
 
-from __future__ import annotations
-
 from gossip.common.config.loader import find_setting_type, find_sink_conflicts, with_values
 from gossip.common.config.sinks import has_file_sink, needs_spool
 from gossip.core.settings import SettingDifference, Settings, diff_settings

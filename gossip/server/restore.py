@@ -3,8 +3,6 @@
 The rules of a claim are in `claimant.py`, which a node without a data directory does not import.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

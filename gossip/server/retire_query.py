@@ -1,7 +1,5 @@
 """Answer the built-in `retire` query."""
 
-from __future__ import annotations
-
 from gossip.core.host import DisplacedHost, HostId, parse_host_id
 from gossip.core.user_messages import RETIRE_FORGOTTEN, RETIRE_UNKNOWN
 from gossip.core.views.models import MemberView

@@ -3,8 +3,6 @@
 `core/cluster_move.py` explains why, and has the rules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING

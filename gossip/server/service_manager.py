@@ -1,7 +1,5 @@
 """Find the service manager that the environment names. `features/systemd.py` reports to it."""
 
-from __future__ import annotations
-
 from collections.abc import MutableMapping
 
 from gevent import socket

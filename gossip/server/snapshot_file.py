@@ -5,8 +5,6 @@ version in the header. A node refuses to start from such a file, as after a roll
 without its snapshot, a drained host would return to service and readmit the addresses that were blocked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path

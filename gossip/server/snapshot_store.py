@@ -5,8 +5,6 @@ The file has two lines: a header with the SHA-256 of the second line, and the sn
 a crash at any moment leaves a loadable file. A damaged file is renamed, never overwritten.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Callable

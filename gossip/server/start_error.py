@@ -1,7 +1,5 @@
 """Errors that prevent the process from starting, with advice for the user."""
 
-from __future__ import annotations
-
 import errno
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Load, reload and renew a node's TLS policy. The TLS modules are imported only if TLS is on."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING

@@ -3,8 +3,6 @@
 A comparison describes each difference that it finds in one line, and passes those lines to `assert_listed`.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Sequence

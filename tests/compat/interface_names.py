@@ -4,8 +4,6 @@ The names come from the program's own tables and parsers, so hidden options coun
 run with the previous release, whose archive has neither `tools` nor `tests`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from pkgutil import resolve_name

@@ -8,8 +8,6 @@ An offer is a dict of dicts. At the end of each path is a text, which has to sta
 that may come, such as the types of a field. `broken` compares two offers.
 """
 
-from __future__ import annotations
-
 import inspect
 import json
 import re
@@ -49,7 +47,7 @@ from tests.support.processes import (
 )
 from tests.support.tls import write_tls_files
 
-Offer = dict[str, Any]
+type Offer = dict[str, Any]
 
 PROGRAMS = (
     *("", "demo", "attach", "call", "follow", "doctor", "settings", "load", "sim", "replay", "lesson"),

@@ -10,8 +10,6 @@ open alert about the dead `db-2`, a queued run of a hook, the state of its check
 The nodes run in Linux namespaces of their own, so that no path or name of this host gets into the files.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

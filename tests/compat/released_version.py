@@ -9,8 +9,6 @@ Record its data as `record_data.py` explains, and its contract as `promises.py` 
 and `ADDITIONS` in `test_additions.py`.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

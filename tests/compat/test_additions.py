@@ -1,7 +1,5 @@
 """Nothing that a user can set or type is added without a decision, because users will rely on it."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

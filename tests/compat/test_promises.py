@@ -1,7 +1,5 @@
 """What the latest release offers is still there and means the same, apart from the listed differences."""
 
-from __future__ import annotations
-
 import json
 import tomllib
 

@@ -1,7 +1,5 @@
 """The latest release beside today's code, in one cluster and as a client."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 
@@ -12,7 +10,7 @@ from tests.compat.released_version import FOLDER, PREVIOUS, run_there
 from tests.support.polling import wait_until
 from tests.support.processes import Node, Spawn, free_ports, settings
 
-Seen = dict[str, tuple[int, dict[str, str], str]]
+type Seen = dict[str, tuple[int, dict[str, str], str]]
 
 
 def seen_by(node: Node) -> Seen:

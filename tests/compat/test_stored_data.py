@@ -1,7 +1,5 @@
 """Today's node opens the data directory of every release, whole. `record_data.py` says what is in each."""
 
-from __future__ import annotations
-
 import fcntl
 import json
 import re

@@ -1,7 +1,5 @@
 """`disagree` beside a liar, with real nodes, plain and as deployed in production."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The commands in README.md and docs/: the program accepts each, and prints what the page shows."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """config/kubernetes.yaml: it fits the published schema, and its pods become and stay one cluster."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 The nodes have the default timing. `test_doc_commands.py` follows the README's examples to the letter.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -1,7 +1,5 @@
 """No input breaks a parser: each gets a few hundred mutated inputs, the same on every run."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

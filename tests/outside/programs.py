@@ -1,7 +1,5 @@
 """Third-party programs for `make outside`. A test whose program is missing is skipped, with the reason."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Alerts delivered through real programs: ntfy with its default limits, and apprise."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

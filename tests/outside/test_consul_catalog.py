@@ -5,8 +5,6 @@ The last test prints the time from a drain to Traefik's last request, with gossi
     make outside ARGS="tests/outside/test_consul_catalog.py -m long -s"
 """
 
-from __future__ import annotations
-
 import json
 import re
 import statistics

@@ -1,7 +1,5 @@
 """Simulations on a real Dask cluster."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

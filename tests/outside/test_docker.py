@@ -1,7 +1,5 @@
 """The Dockerfile and compose.yaml with a real Docker, which has a network and folders of its own."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Health checks with the real programs around them: Prometheus, systemd, HAProxy and Node.js."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

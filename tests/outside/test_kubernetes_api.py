@@ -1,7 +1,5 @@
 """config/kubernetes.yaml at a real API server, which checks it as it does for users."""
 
-from __future__ import annotations
-
 import json
 import os
 import ssl

@@ -1,7 +1,5 @@
 """The locustfile with a Locust master and two workers."""
 
-from __future__ import annotations
-
 import csv
 import json
 import re

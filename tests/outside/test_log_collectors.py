@@ -1,7 +1,5 @@
 """The samples in config/collectors/ with the real programs: every event arrives once, as it was written."""
 
-from __future__ import annotations
-
 import json
 import os
 import pwd

@@ -1,7 +1,5 @@
 """Every sample in config/collectors/ is loaded by its own program, if that program is to be had."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

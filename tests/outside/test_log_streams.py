@@ -1,7 +1,5 @@
 """TCP sinks lose no event: through a real HAProxy, and to a real syslog-ng."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """The manual's claims about installing and operating the service, on Debian with a real systemd."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

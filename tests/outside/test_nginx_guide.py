@@ -3,8 +3,6 @@
 Only the network and the webhook's URL are replaced. The output must be what the page shows, except for times.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """A real OTLP collector, Rotel, understands both encodings: it forwards every event unchanged."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

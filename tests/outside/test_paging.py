@@ -1,7 +1,5 @@
 """The manual's recipes for Alertmanager and PagerDuty, with a real Prometheus and Alertmanager."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil
@@ -35,7 +33,7 @@ def is_valid_event(body: bytes) -> bool:
         payload = event["payload"]
         is_described = 0 < len(payload["summary"]) <= 1024 and bool(payload["source"])
         return is_described and payload["severity"] in ("critical", "error", "warning", "info")
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return False
 
 

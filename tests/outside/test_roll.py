@@ -1,7 +1,5 @@
 """`gossipd roll` behind a real HAProxy under constant load, and the same hosts as an Ansible inventory."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

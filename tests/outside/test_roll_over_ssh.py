@@ -1,7 +1,5 @@
 """`gossipd roll` and `inventory` against a real sshd: the command, the lock, the outcome and the routes."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Securing a running cluster and then rotating its secret, while a host is intermittently down."""
 
-from __future__ import annotations
-
 from tests.support.deploy.containers import container_hosts
 from tests.support.polling import wait_until
 

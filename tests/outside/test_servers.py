@@ -1,7 +1,5 @@
 """The library in real application servers: every worker sees the members, and a stopped server leaves."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

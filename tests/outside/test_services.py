@@ -1,7 +1,5 @@
 """Two hosts with two services each, behind a real HAProxy (by DNS) and a real nginx (by `follow`)."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 from collections import Counter
@@ -84,7 +82,7 @@ def served_by(port):
             connection.request("GET", "/")
             response = connection.getresponse()
             return response.read().decode() if response.status == 200 else "lost"
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return "lost"
 
 

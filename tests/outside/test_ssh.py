@@ -1,7 +1,5 @@
 """`gossipd install` on hosts with different shells, disks, passwords and ssh routes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -4,8 +4,6 @@ Only the two addresses are replaced. The hosts cannot reach a package index, so 
 packages of the page's `apt-get` command, and pip installs from a directory of wheels.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

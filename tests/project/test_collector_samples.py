@@ -1,7 +1,5 @@
 """The samples for collectors keep acknowledged events, route their alerts and stay on loopback."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

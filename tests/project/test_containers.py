@@ -1,7 +1,5 @@
 """Static checks of the Dockerfile and compose.yaml. `tests/outside/test_docker.py` runs them."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """How the tests of the manual compare a command's output with what a page shows."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.doc_sessions import is_as_shown

@@ -1,7 +1,5 @@
 """The pages of the manual that messages, units and samples name can be found."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from pathlib import Path

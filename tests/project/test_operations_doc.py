@@ -1,7 +1,5 @@
 """The operator's pages of the manual: every name exists, and every command is accepted."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import sys

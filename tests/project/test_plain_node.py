@@ -4,8 +4,6 @@ If a new module fails this test, import it only where its feature is turned on. 
 node needs it.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

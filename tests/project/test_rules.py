@@ -1,7 +1,5 @@
 """Architecture rules: the import layers, what the core may use, and that the manual matches the tree."""
 
-from __future__ import annotations
-
 import ast
 import gc
 import re

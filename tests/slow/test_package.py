@@ -1,7 +1,5 @@
 """The package: what `pip install .` brings, and that it works away from the clone."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Real nodes with a cluster secret: who may join, who may read, and which errors the others get."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import socket

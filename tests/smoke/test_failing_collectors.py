@@ -1,7 +1,5 @@
 """A failing collector cannot receive its own failure, so the node's output and `doctor` report it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Hooks, user events and queries between real processes."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

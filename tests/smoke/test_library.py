@@ -1,7 +1,5 @@
 """A program's own node: its address, its log and its lifetime."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

@@ -1,7 +1,5 @@
 """Real processes that join, fail and leave."""
 
-from __future__ import annotations
-
 import signal
 import time
 

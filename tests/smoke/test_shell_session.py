@@ -3,8 +3,6 @@
 Each step is checked against both the screen and the logs of the three nodes.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Build an attacker's context and read its replies as a client would, for the tests of the attacks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from random import Random
 

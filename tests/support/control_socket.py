@@ -1,7 +1,5 @@
 """An in-process control server on a fake node, and clients for it."""
 
-from __future__ import annotations
-
 import json
 import socket as native
 from collections.abc import Callable, Iterator
@@ -89,7 +87,7 @@ def to_gevent_socket(sock: native.socket) -> socket.socket:
     return socket.socket(fileno=sock.detach())
 
 
-ControlFactory = Callable[..., ControlFixture]
+type ControlFactory = Callable[..., ControlFixture]
 
 
 @contextmanager

@@ -1,7 +1,5 @@
 """Measure work by counting function calls. Unlike CPU time, the count does not depend on the host's load."""
 
-from __future__ import annotations
-
 import cProfile
 import pstats
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Daemons and listeners on loopback with short timeouts, and single pulls."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -135,7 +133,7 @@ class RunningDaemon:
         return sum(event.peer == peer for event in self.log.of_type(ev.PullFinished))
 
 
-StartDaemon = Callable[..., RunningDaemon]
+type StartDaemon = Callable[..., RunningDaemon]
 
 
 @contextmanager

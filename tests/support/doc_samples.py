@@ -1,7 +1,5 @@
 """Code samples from the manual, so that the tests run exactly what users copy."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -7,8 +7,6 @@ number of lines when it stands alone.
 Other pages show input after `$` or a node's prompt, such as `web-1>`, with any expected output below it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

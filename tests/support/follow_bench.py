@@ -1,7 +1,5 @@
 """Run `gossipd follow` in the test's process, against a scripted node."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -14,7 +12,7 @@ from gossip.ops.follow.templates import Template
 
 OWN, TWO, THREE = (f"127.0.0.1:500{number}" for number in (1, 2, 3))
 NEWS = {"is": "news", "line": "x", "lost": 0}
-Look = dict[str, Any]
+type Look = dict[str, Any]
 
 
 def look(*live: str, dead: Sequence[str] = (), incomplete: str | None = None) -> Look:

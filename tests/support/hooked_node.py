@@ -1,7 +1,5 @@
 """A fake node for tests of hooks, which run real programs."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path

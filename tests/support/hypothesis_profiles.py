@@ -1,7 +1,5 @@
 """Hypothesis profiles: how many examples the property tests try, and which."""
 
-from __future__ import annotations
-
 from hypothesis import HealthCheck, settings
 
 

@@ -35,6 +35,6 @@ def _is_listening(path):
             sock.connect(str(path))
         except BlockingIOError:  # its backlog is full
             return True
-        except (ConnectionRefusedError, FileNotFoundError):
+        except ConnectionRefusedError, FileNotFoundError:
             return False
     return True

@@ -1,7 +1,5 @@
 """Start the programs that a test needs, such as `gossipd.py`."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Sequence

@@ -1,13 +1,11 @@
 """Helpers for tests that use the library in the test process."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -21,8 +19,6 @@ FAST_DETECTION = {
     "streams": {"silent_s": 0.3},
     "suspicion": {"first_answer_s": 0.1, "refused_s": 0.2},
 }
-T = TypeVar("T")
-MemberEvent = TypeVar("MemberEvent", MemberJoined, MemberUpdated, MemberLeft, MemberDead)
 
 
 @contextmanager
@@ -33,7 +29,7 @@ def patient_joins() -> Iterator[None]:
         yield
 
 
-def call_in_thread(function: Callable[..., T], *args: Any, **more: Any) -> T:
+def call_in_thread[T](function: Callable[..., T], *args: Any, **more: Any) -> T:
     """Call a function in a new thread. Browser tests leave an asyncio loop running in the main thread."""
     with ThreadPoolExecutor(1) as pool:
         return pool.submit(function, *args, **more).result()
@@ -44,7 +40,7 @@ def run_async_in_thread(main: Coroutine[Any, Any, None]) -> None:
     call_in_thread(asyncio.run, main)
 
 
-def next_event_about(
+def next_event_about[MemberEvent: (MemberJoined, MemberUpdated, MemberLeft, MemberDead)](
     events: Events, address: str, kind: type[MemberEvent], timeout_s: float = DEADLINE_S
 ) -> MemberEvent | None:
     """Return the next event of type `kind` about a member, skipping all others; None on timeout."""

@@ -1,7 +1,5 @@
 """Which settings apply at run time and which need a restart, with a second value for each of the former."""
 
-from __future__ import annotations
-
 from operator import attrgetter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Helpers that build a fake node's metrics, scrape them and compare scrapes."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 The file is read for each query, so tests can add and remove names. Any other name gets NXDOMAIN.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 from pathlib import Path

@@ -4,8 +4,6 @@ In addition, no input may raise anything but the parser's documented error, or t
 `tests/integration/test_parsers.py` tries a fixed set of inputs, and `make fuzz` searches for new ones.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable
 from functools import cache, partial
@@ -153,7 +151,7 @@ def _control(data: bytes) -> None:
     for read in (protocol.parse_request, partial(msgspec.json.decode, type=protocol.ServerMessage)):
         try:
             message: Any = read(data)
-        except (msgspec.MsgspecError, ValueError, RecursionError):
+        except msgspec.MsgspecError, ValueError, RecursionError:
             continue
         assert read(protocol.encode_message(message)) == message
 

@@ -4,8 +4,6 @@ one.
 Nothing is monkey-patched. Tests wait by polling, with a deadline.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import gc
@@ -25,7 +23,7 @@ from tests.support.polling import DEADLINE_S, wait_until
 from tests.support.ports import reserve_ports
 
 WAIT_TIMEOUT_S = DEADLINE_S
-Behaviour = Callable[[socket.socket, "FakePeer"], None]
+type Behaviour = Callable[[socket.socket, "FakePeer"], None]
 
 # For every module whose tests open sockets.
 ON_LOOPBACK = [
@@ -226,7 +224,7 @@ def is_connected(sock: socket.socket) -> bool:
     """Return whether the peer still accepts bytes; after closing it answers them with a reset."""
     try:
         sock.send(b"x")
-    except (ConnectionResetError, BrokenPipeError):
+    except ConnectionResetError, BrokenPipeError:
         return False
     return True
 

@@ -4,8 +4,6 @@ A private name server resolves the service's name as a real cluster's does: late
 a while. Images, volumes and scheduling are not imitated.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Wait for a condition by polling. Tests use this instead of sleeping for a fixed time."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -4,8 +4,6 @@ The ranges lie below the ephemeral ports, which an outgoing connection could tak
 while a killed node is down. For the same reason, a port is reused only after all others.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from itertools import cycle

@@ -1,7 +1,5 @@
 """What `status` and the web UI say about a node's problems."""
 
-from __future__ import annotations
-
 import re
 
 from gossip.features.web.cluster_feed import build_host_rows, summarize_cluster

@@ -1,7 +1,5 @@
 """Real `gossipd.py` processes and plain-socket peers, for end-to-end tests."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -15,7 +13,7 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import IO, Any, Protocol, TypeVar
+from typing import IO, Any, Protocol
 
 from tests.support import launch
 from tests.support.crashes import find_logged_crashes
@@ -31,13 +29,12 @@ HOST = "127.0.0.1"
 INTERVAL_S = 0.2
 
 Event = dict[str, Any]
-_P = TypeVar("_P", bound="Process")
 
 
 class Spawn(Protocol):
     """Starts a subclass of `Process`. `args` are the constructor's arguments after `home`."""
 
-    def __call__(self, kind: type[_P], *args: Any, **popen: Any) -> _P: ...
+    def __call__[P: Process](self, kind: type[P], *args: Any, **popen: Any) -> P: ...
 
 
 def settings(**values: object) -> list[str]:

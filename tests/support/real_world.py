@@ -1,7 +1,5 @@
 """Real nodes behind the interface of `gossip.testing.World`, so that the same tests run against both."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

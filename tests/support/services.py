@@ -1,7 +1,5 @@
 """A real daemon that defines services and serves HTTP, and requests to it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Clusters of real nodes as people deploy them: with the default timing, and plain or as in production."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable
 from pathlib import Path

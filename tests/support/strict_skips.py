@@ -4,12 +4,9 @@
 marked `root` may be skipped for any other user, because `.ci/run full` runs it once more as root.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Generator
-from typing import TypeVar
 
 import pytest
 
@@ -26,10 +23,8 @@ EXPECTED = (
     "no (Docker engine|container) can run here",
 )
 
-_Report = TypeVar("_Report", pytest.TestReport, pytest.CollectReport)
 
-
-def _fail_if_unexpected(report: _Report) -> _Report:
+def _fail_if_unexpected[Report: (pytest.TestReport, pytest.CollectReport)](report: Report) -> Report:
     if report.skipped and isinstance(report.longrepr, tuple):  # an expected failure has no tuple
         path, line, message = report.longrepr
         reason = message.removeprefix("Skipped: ")

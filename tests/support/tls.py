@@ -1,7 +1,5 @@
 """Test certificates from private CAs, and listeners and pulls that use them."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable
 from contextlib import AbstractContextManager

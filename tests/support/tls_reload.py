@@ -1,7 +1,5 @@
 """Reload a TLS policy without a node, in the steps that a node takes."""
 
-from __future__ import annotations
-
 from gossip.common.config.errors import ConfigError
 from gossip.core.settings import SettingDifference, Settings, TlsSettings
 from gossip.server.net.tls.policy import TlsPolicy

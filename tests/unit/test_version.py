@@ -1,7 +1,5 @@
 """The version: one number in one file, and a suffix that sorts after it for later commits."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ With `--write`, a short table for users replaces the text between `<!-- bench --
 in FILE.
 """
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 Usage: `python -m tools.bench.bare_servers [SECRET] PORT FILE`. Prints a line once it listens on loopback.
 """
 
-from __future__ import annotations
-
 import socket
 import sys
 from pathlib import Path

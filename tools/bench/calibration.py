@@ -4,8 +4,6 @@ The truth is the delay, capacity or fault of `known_server.py`. Locust reads the
 opinion: it runs the same clients, but has its own scheduling and statistics.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -5,8 +5,6 @@ one service is compared with a node in a large cluster, and with one that has ma
 the CPU time of the whole process, which for a drain includes a snapshot. The servers take turns.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Mapping, Sequence
 from itertools import pairwise
@@ -24,7 +22,7 @@ from tools.bench.discovery_servers import DiscoveryServer, ServiceFleet, run_con
 from tools.bench.rows import BenchRow, for_manual, format_ms, format_table, row_with_baseline
 from tools.bench.servers import run_in_new_process
 
-_Request = Callable[[DiscoveryServer], object]
+type _Request = Callable[[DiscoveryServer], object]
 _REQUESTS: Mapping[str, _Request] = {
     "SRV": lambda server: server.resolve("s0"),
     "/sd": lambda server: server.fetch("/sd?service=s0"),

@@ -1,7 +1,5 @@
 """The servers of `discovery.py`: a node among synthetic members, and a Consul agent with equal instances."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import tempfile

@@ -4,8 +4,6 @@ it.
 Run as `python -m tools.bench.events TCP_PORT HTTP_PORT`, this module is the log collector for those tests.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 import tempfile

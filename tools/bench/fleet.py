@@ -5,8 +5,6 @@ answers at all their addresses like native peers. Every new record is sent on ev
 opened, because in a real cluster an update also arrives from several neighbours.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -4,8 +4,6 @@ Small clusters of both versions run at the same time with default settings, so t
 affects both alike.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import tempfile

@@ -4,8 +4,6 @@ Usage: `python -m tools.bench.known_server BEHAVIOUR PORT`, with a key of `_BEHA
 listens on loopback, and answers every connection with a legacy table of one entry.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from itertools import cycle

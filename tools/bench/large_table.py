@@ -1,7 +1,5 @@
 """Benchmarks of the sans-I/O core with a large table: CPU time per pull, and memory per member."""
 
-from __future__ import annotations
-
 import gc
 import os
 from collections import deque

@@ -3,8 +3,6 @@
 `make bench` installs kinship.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 The baselines are gevent's bare `StreamServer`, and a minimal server and client in C.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

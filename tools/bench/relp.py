@@ -1,7 +1,5 @@
 """Benchmarks of the RELP sink, against a real rsyslog with the shipped configuration."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ run, so that it holds on any host; a comment beside its constant gives the reaso
 results marked by `for_manual`, without targets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from statistics import median
@@ -15,8 +13,8 @@ from typing import Literal
 from tools.doc_tables import markdown_table
 
 _HEAD = ("measurement", "result", "compared with", "ratio (range)", "target", "")
-Formatter = Callable[[float], str]
-Sign = Literal["<=", ">=", "±"]
+type Formatter = Callable[[float], str]
+type Sign = Literal["<=", ">=", "±"]
 
 
 @dataclass(frozen=True, slots=True)

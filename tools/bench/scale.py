@@ -5,8 +5,6 @@ event loop for 100 ms. A cost is the CPU time of the node and, for a program, of
 follows a change, so that no stored answer helps. A pause is the node's CPU time between two DNS answers.
 """
 
-from __future__ import annotations
-
 import argparse
 import resource
 import socket

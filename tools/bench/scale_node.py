@@ -4,8 +4,6 @@
 DEPARTED of them leave.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

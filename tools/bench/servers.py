@@ -1,7 +1,5 @@
 """Start the servers under test (a node, and its baselines), and send them requests."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket
@@ -12,7 +10,7 @@ from contextlib import contextmanager
 from multiprocessing import get_context
 from pathlib import Path
 from time import perf_counter, process_time
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from gossip.core.wire.address import Address
 from gossip.lab.load.target import HOST, free_ports, spawn_node
@@ -23,7 +21,6 @@ from tools.launcher import launch
 _CORES = sorted(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else []
 _CHUNK = 1 << 20
 _TIMEOUT_S = 30.0
-T = TypeVar("T")
 
 
 class BenchError(Exception):
@@ -43,7 +40,7 @@ class BenchServer(NamedTuple):
         return read_cpu_s(self.pid)
 
 
-def run_in_new_process(function: Callable[..., T], *arguments: object) -> T:
+def run_in_new_process[T](function: Callable[..., T], *arguments: object) -> T:
     """Call `function` in a fresh interpreter and return its result, to isolate memory and CPU readings."""
     with ProcessPoolExecutor(1, get_context("spawn"), init_worker) as pool:
         return pool.submit(function, *arguments).result()

@@ -1,7 +1,5 @@
 """Benchmark the CPU cost of a TLS request, against bare `ssl` sockets: `python -m tools.bench.tls`."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import tempfile

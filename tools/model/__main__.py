@@ -6,8 +6,6 @@
 - Beyond a *limit*, such as a broken assumption, Spin must find a counterexample that the core follows.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from concurrent.futures import ThreadPoolExecutor

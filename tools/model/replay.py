@@ -5,8 +5,6 @@ It judges `is_violated` from the nodes, independently of the model's assertions.
 to disable in the core, by a setting or by patching it while a step runs.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
@@ -581,7 +579,7 @@ def _weaken(safeguard: str) -> AbstractContextManager[Any]:
     return patches.get(safeguard, nullcontext)()
 
 
-World = RecordsWorld | LivenessWorld | RefutationsWorld
+type World = RecordsWorld | LivenessWorld | RefutationsWorld
 WORLDS: dict[str, Callable[[str], World]] = {
     "records": RecordsWorld,
     "liveness": LivenessWorld,

@@ -1,7 +1,5 @@
 """Run Spin: search a model's whole state space, or take random runs through it."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -7,8 +7,6 @@ text, as in `git diff --word-diff`:
     gossip.core.wire.signing.decode_base64: return urlsafe_b64decode(text + b'=' * (-len(text) % [-4-]{+5+}))
 """
 
-from __future__ import annotations
-
 import argparse
 import ast
 import os
@@ -41,7 +39,7 @@ _COLUMNS = ("mypy", "killed", "equivalent", "survived", "untested")
 
 def _count_common(old: Sequence[str], new: Sequence[str]) -> int:
     """Return the length of the common prefix."""
-    return len([*takewhile(bool, map(eq, old, new))])
+    return len([*takewhile(bool, map(eq, old, new, strict=False))])
 
 
 def describe_change(original: str, mutated: str) -> str:

@@ -6,8 +6,6 @@ core's tests of trust, and then the others. Each batch ends at a limit of CPU ti
 simulations. The limit can only add survivors; it never counts as a kill.
 """
 
-from __future__ import annotations
-
 import os
 import time
 

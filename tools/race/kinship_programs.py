@@ -6,8 +6,6 @@ events in gossipd's format and accepts `state D` on a Unix socket, like gossipd.
 `python -P kinship_programs.py library STARTS MEMBERS KEYS` prints the library's timings in seconds, as JSON.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

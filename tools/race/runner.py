@@ -7,8 +7,6 @@ With `--write`, tables for users replace the text between `<!-- race -->` and `<
 If FILE is docs/PERFORMANCE.md, the summary in README.md is rewritten from the same run.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import pty

@@ -1,7 +1,5 @@
 """The systems in the comparison benchmark: how to start a node, change its state and read its log."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess
@@ -212,7 +210,7 @@ def _read_serf_version(program: str) -> str:
     try:
         package = run("dpkg-query", "--search", os.path.realpath(program)).partition(":")[0]
         text = run("dpkg-query", "--show", "--showformat=${Version}", package)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         text = run(program, "version")
     version = re.search(r"\d+\.\d+\.\d+", text)
     if version is None:

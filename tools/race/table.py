@@ -4,8 +4,6 @@ All are written from the same results, so they cannot disagree. Only the termina
 baseline.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from math import inf
 from pathlib import Path
@@ -20,7 +18,7 @@ from tools.race.systems import SystemUnderTest
 PERFORMANCE_PAGE: Final = ROOT / "docs" / "PERFORMANCE.md"
 README: Final = ROOT / "README.md"
 
-Measurements = Mapping[str, Sequence[float]]  # by the key of a row; infinity means a timeout
+type Measurements = Mapping[str, Sequence[float]]  # by the key of a row; infinity means a timeout
 
 
 def _format_seconds(value: float) -> str:

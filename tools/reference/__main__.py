@@ -1,7 +1,5 @@
 """Write all reference pages and the schema of the log."""
 
-from __future__ import annotations
-
 from tools.reference import commands, event_schema, events, library, metrics, settings
 
 event_schema.SCHEMA_FILE.write_text(event_schema.render_schema(), "utf-8")

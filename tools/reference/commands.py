@@ -5,8 +5,6 @@ intercepts the parser before it parses anything. The page is rendered from the p
 argparse, whose layout depends on the Python version and on the terminal.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 from collections import Counter
@@ -34,7 +32,7 @@ _MODES: Final = {"sim": ("--scorecard",)}  # options that select a separate pars
 _LAB_GROUP: Final = "test and learn"  # the page only names most options of these commands
 _DEFAULT: Final = re.compile(r"\(default.*?\)")
 _FORMAT: Final = re.compile(r"[\d_]")  # a range, an example or a name
-_Argument = tuple[str, str]  # as the user types it, and its description
+type _Argument = tuple[str, str]  # as the user types it, and its description
 _SHELL_HEADINGS: Final = {
     READ_ONLY: "Read-only commands",
     CHANGE: "Commands that change state",

@@ -3,8 +3,6 @@
 A field of an unsupported type is an error, because its form in the log would be unspecified.
 """
 
-from __future__ import annotations
-
 import inspect
 import json
 from collections.abc import Mapping
@@ -17,7 +15,7 @@ from gossip.server.log.daemon_events import EventsDropped
 from gossip.server.log.event_docs import COMMON_FIELD_DOCS, choices_of, describe_field, fields_of, unit_of
 from tools.reference.markdown import DOCS_DIR
 
-Schema = dict[str, Any]
+type Schema = dict[str, Any]
 
 SCHEMA_FILE = DOCS_DIR.parent / "config" / "events.schema.json"
 _JSON_TYPES: Mapping[Any, str] = {str: "string", int: "integer", float: "number", bool: "boolean"}

@@ -4,8 +4,6 @@ The page names every field, but describes only those with a set of values, a for
 are left to `gossipd events` and the schema, as are the details of a description.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections import Counter

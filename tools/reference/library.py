@@ -3,8 +3,6 @@
 Each class, method and property has one entry. Parameter types and examples are left to Python's `help`.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import inspect
 import re

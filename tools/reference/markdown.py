@@ -8,8 +8,6 @@ Blank lines separate blocks. Within a block, these forms keep their structure, a
     >>> example               a doctest, up to the end of the block
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby

@@ -3,8 +3,6 @@
 The lists are a scrape of the real collectors, for a mock node that has one of everything that labels name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 from unittest.mock import MagicMock

@@ -6,8 +6,6 @@ The page has each setting's meaning, bounds and values. Advice, trade-offs and m
 `gossipd settings`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from typing import Final

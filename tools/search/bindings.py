@@ -4,8 +4,6 @@ Every liar has a pass that binds its name and `role=web`. No honest node may eve
 or forward a liar's record that contradicts it, and no honest node may be banned by a replay of its old role.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Set
 from random import Random
 

@@ -6,8 +6,6 @@ nobody thought of. Only the steps about refutations, bindings, audits and lag ar
 lines rarely provoke those.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from random import Random

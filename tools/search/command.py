@@ -9,8 +9,6 @@ the search shrinks it, and prints the remaining steps with a command that reprod
 With `--clusters`, each seed instead generates a random `Scenario` with faults, settings and known attacks.
 """
 
-from __future__ import annotations
-
 from argparse import ArgumentTypeError, Namespace
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor

@@ -1,7 +1,5 @@
 """The truth about the hosts in `hosts.py`, and the checks of one node's alerts and answers against it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ The list outlives the hook's node. Once the cluster has settled, the hook's last
 true, however the node was stopped in between.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial

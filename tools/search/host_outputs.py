@@ -1,7 +1,5 @@
 """Run a simulated node's real consumers, and reduce what each of them outputs to a sequence of `Report`s."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from enum import StrEnum, auto
 from typing import Any, NamedTuple

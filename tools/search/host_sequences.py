@@ -3,8 +3,6 @@
 Programs act on every report, so one that is corrected a moment later is still a violation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 from math import inf

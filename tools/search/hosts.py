@@ -13,8 +13,6 @@ runs its real consumers (`host_outputs.py`). The search knows which host is whic
 - Discovery answers within its time limit, and then with exactly the hosts that should be in service.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from random import Random

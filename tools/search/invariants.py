@@ -7,8 +7,6 @@
 - Each node's requests, refutations, log volume and memory stay bounded.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """The attack search's step in which a member runs an attack that every honest node must catch."""
 
-from __future__ import annotations
-
 from random import Random
 
 from gossip.core.adversary.attacks import STRATEGIES

@@ -1,7 +1,5 @@
 """Give some seeds long rounds, to find deadlines that wait for a round."""
 
-from __future__ import annotations
-
 from random import Random
 
 from gossip.core.settings import GossipSettings

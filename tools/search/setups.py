@@ -1,7 +1,5 @@
 """Give each seed one of the setups that people deploy. Plain nodes prove little about those with a secret."""
 
-from __future__ import annotations
-
 from random import Random
 
 from msgspec.structs import replace

@@ -1,9 +1,7 @@
 """Shrink a counterexample by delta debugging."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 
 class _HasSteps(Protocol):
@@ -11,10 +9,9 @@ class _HasSteps(Protocol):
     def steps(self) -> tuple[Any, ...]: ...
 
 
-_Found = TypeVar("_Found", bound=_HasSteps)
-
-
-def remove_steps(found: _Found, replay: Callable[[tuple[Any, ...]], _Found | None], max_runs: int) -> _Found:
+def remove_steps[Found: _HasSteps](
+    found: Found, replay: Callable[[tuple[Any, ...]], Found | None], max_runs: int
+) -> Found:
     """Remove ever smaller runs of steps while `replay` still returns a counterexample, within `max_runs`."""
     size = (len(found.steps) + 1) // 2
     while size and max_runs > 0:

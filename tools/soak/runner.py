@@ -10,8 +10,6 @@ which resource use is sampled. Throughout, the nodes take turns changing their s
 Exit status: 0 passed, 1 failed or interrupted, 2 invalid arguments.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil
@@ -158,7 +156,7 @@ class SoakNode:
                 try:
                     event = json.loads(line)
                     self.report.events[event["level"], event["event"]] += int(event.get("repeated", 1))
-                except (ValueError, KeyError, TypeError):
+                except ValueError, KeyError, TypeError:
                     self.report.events["error", "unreadable_line"] += 1
 
     def kill(self) -> None:

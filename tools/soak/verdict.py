@@ -11,8 +11,6 @@ and freed. Each idle phase gives one level, the median of its samples.
   the small allowance is for requests between the nodes.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Rewrite docs/internals/protocol-vectors.json."""
 
-from __future__ import annotations
-
 import json
 
 from tools.vectors.cases import VECTORS_FILE, build_vectors

@@ -1,7 +1,5 @@
 """The test vectors, section by section. docs/internals/PROTOCOL.md describes the format."""
 
-from __future__ import annotations
-
 import hmac
 from base64 import b64encode, urlsafe_b64encode
 from collections.abc import Callable, Sequence
@@ -16,7 +14,7 @@ from nacl.signing import SigningKey
 from tools.vectors.signatures import add_group_order, build_signature_cases, sign_with_identity_commitment
 
 VECTORS_FILE = Path(__file__).resolve().parents[2] / "docs" / "internals" / "protocol-vectors.json"
-Case = dict[str, Any]
+type Case = dict[str, Any]
 
 _SEED, _OTHER_SEED = bytes(range(32)), bytes(range(32, 64))
 _NODE, _PEER = "10.0.0.7:5001", "10.0.0.9:5001"

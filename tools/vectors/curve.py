@@ -1,14 +1,12 @@
 """Textbook arithmetic on edwards25519, for signatures that no library would produce. Not constant-time."""
 
-from __future__ import annotations
-
 from hashlib import sha512
 
 P = 2**255 - 19
 L = 2**252 + 27742317777372353535851937790883648493  # the order of the base point
 _D = -121665 * pow(121666, -1, P) % P
-Point = tuple[int, int]
-_Projective = tuple[int, int, int]
+type Point = tuple[int, int]
+type _Projective = tuple[int, int, int]
 IDENTITY: Point = (0, 1)
 
 

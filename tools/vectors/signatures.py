@@ -4,8 +4,6 @@ A key is A = [a]B + T and a commitment R = [r]B + U, where T and U have small or
 cofactored equation always holds. The cofactorless equation holds only if U + [k]T is the identity.
 """
 
-from __future__ import annotations
-
 from hashlib import sha512
 from itertools import count
 

@@ -1,7 +1,5 @@
 """Tell this host's stable IPv6 addresses from temporary and automatic ones. Only Linux reveals the kind."""
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 import sys

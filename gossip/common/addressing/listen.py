@@ -4,8 +4,6 @@
 `100.64.0.0/10` listen on the host's IP on that interface or in that network. Both may end in a port.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import socket

@@ -4,8 +4,6 @@ The kernel's source address selection makes the choice. Connecting a UDP socket 
 destination, and sends nothing.
 """
 
-from __future__ import annotations
-
 import fcntl
 import ipaddress
 import os
@@ -25,7 +23,7 @@ from gossip.core.wire.address import (
     try_parse_address,
 )
 
-Warn = Callable[[str], None]
+type Warn = Callable[[str], None]
 _DOCUMENTATION_ADDRESSES = ("192.0.2.1:9", "[2001:db8::1]:9")  # RFC 5737, RFC 3849; to find the default route
 LOOPBACK = "127.0.0.1"
 _DEBIAN_HOSTNAME_IP = "127.0.1.1"  # where /etc/hosts maps the host's own name on Debian and Ubuntu
@@ -136,7 +134,7 @@ def _resolve_peer(peer: str) -> _ResolvedPeer:
     try:
         host, port = split_host_port(peer)
         found = socket.getaddrinfo(host.strip("[]"), port, type=socket.SOCK_DGRAM)
-    except (OSError, AddressError, UnicodeError):
+    except OSError, AddressError, UnicodeError:
         return _ResolvedPeer([])
     ips = [ip for ip in dict.fromkeys(str(each[4][0]) for each in found) if ip != _DEBIAN_HOSTNAME_IP]
     if not is_own_hostname(host):

@@ -1,7 +1,5 @@
 """Parse the health checks in the [checks] section, and the fallback checks of services."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter

@@ -4,8 +4,6 @@ Files in `node.data_dir` are named after a node's address, so several nodes can 
 lock keeps two processes from using the same files.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

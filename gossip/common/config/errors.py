@@ -1,7 +1,5 @@
 """The errors of invalid settings. Each holds all the problems that were found, not only the first."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from gossip.core.text import printable

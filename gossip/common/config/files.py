@@ -1,7 +1,5 @@
 """Find the settings files that `--config` names."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat
@@ -17,8 +15,8 @@ from gossip.common.util.text_file import UnreadableError
 from gossip.core.text import describe_error, printable
 
 # The files and directories of `--config`. None or an empty sequence is no file.
-ConfigPaths = str | Path | Sequence[str] | None
-Warn = Callable[[str], None]
+type ConfigPaths = str | Path | Sequence[str] | None
+type Warn = Callable[[str], None]
 
 _MISNAMED: Final = re.compile(r".*\.(?:toml|toml\.txt|tml|conf|cfg|ini|ya?ml|json|hcl)", re.IGNORECASE)
 

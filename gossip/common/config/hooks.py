@@ -1,7 +1,5 @@
 """Parse the items of `hooks.run`, which use the syntax of Serf's event handlers."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

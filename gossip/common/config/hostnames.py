@@ -1,7 +1,5 @@
 """Validate the host names in settings and arguments."""
 
-from __future__ import annotations
-
 import re
 
 _NAME = re.compile(r"(?=.{1,253}\.?\Z)[\w-]{1,63}(?:\.[\w-]{1,63})*\.?", re.ASCII)

@@ -1,7 +1,5 @@
 """Warn about settings that are valid but probably not what the user intended."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress

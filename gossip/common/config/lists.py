@@ -8,8 +8,6 @@ them, so they separate only before the start of the next item. For hooks, see `s
 validation, and also apply to each item of a TOML list, which is why they split URLs more cautiously.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

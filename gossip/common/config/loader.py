@@ -10,8 +10,6 @@ error, so that one run reports them all.
 `paths` are what `--config` names, and may include directories. Each `file` is one of the files found there.
 """
 
-from __future__ import annotations
-
 import os
 import tomllib
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -101,9 +99,9 @@ _ORDERED_PAIRS: Final = (
     ("attention.queue_max_per_source", "attention.queue_max"),
 )
 
-SettingsLoader = Callable[[], Settings]
+type SettingsLoader = Callable[[], Settings]
 # Given the rule, `node.join` and a `Warn`, returns the addresses, or None if there are none yet.
-AddressChooser = Callable[[ListenRule, Sequence[str], Warn], Addresses | None]
+type AddressChooser = Callable[[ListenRule, Sequence[str], Warn], Addresses | None]
 
 
 class _RawValue(NamedTuple):
@@ -852,7 +850,7 @@ def _parse_assigned_value(setting: SettingType, raw: str) -> object:
     """Parse a `--set` value as TOML, falling back to a comma-separated list or a plain string."""
     try:
         parsed = {} if has_overlong_name(raw) else tomllib.loads(f"value = {raw}")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         parsed = {}
     is_table = setting.key.startswith(tuple(_KEYS_BY_PREFIX)) and isinstance(parsed.get("value"), dict)
     is_text = setting.base is str and not is_table  # needs no quotes, even if it looks like a number

@@ -4,8 +4,6 @@ A URL takes the option `#header=NAME:VALUE`, as an HTTP sink does. A note after 
 `#ops-channel`, is ignored.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, Literal
 from urllib.parse import SplitResult, unquote
@@ -31,7 +29,7 @@ _TEAMS: Final = re.compile(r"(?:.+\.)?(?:logic\.azure|api\.powerplatform|api\.po
 # Government and Chinese tenants of Teams have other domains, but the same path.
 _TEAMS_PATH: Final = re.compile(r"/workflows/.+/triggers/[^/]+/paths/invoke\b", re.IGNORECASE)
 
-_Kind = Literal["json", "teams", "ntfy", "exec"]
+type _Kind = Literal["json", "teams", "ntfy", "exec"]
 
 
 class ReceiverSpec(Struct, frozen=True):

@@ -3,8 +3,6 @@
 `gossipd settings` prints all or part of that file. `make docs` converts it to docs/SETTINGS.md.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

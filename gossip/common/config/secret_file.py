@@ -4,8 +4,6 @@ The file has one line per secret. A node signs with the first secret and accepts
 a generation number, one higher than that of the secret it replaces.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Sequence

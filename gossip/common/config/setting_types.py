@@ -7,8 +7,6 @@ Input is accepted leniently: `"3s"`, `INFO`, `A,B` and `http://host:5001/` all w
 are normalized. Anything else is left unchanged, and validation then reports the expected form.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import re

@@ -5,8 +5,6 @@ The same characters are often meant as text, though: in a URL, in a pattern, or 
 starts itself. Such commands work as they are, and are accepted.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ A fragment such as `#type=text/plain` is no such advice: after `#header=KEY:0123
 A new scheme is none either, because schemes differ in their options, and in the mark that precedes them.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 from urllib.parse import quote, unquote

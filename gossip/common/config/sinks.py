@@ -8,8 +8,6 @@ the options of a file begin only at `?level=`.
 The URL without its options identifies a sink, and names the sink's offset file in the spool.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Find the settings that a user meant by an unknown key, for files, `--set`, `settings` and `set`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from typing import Final

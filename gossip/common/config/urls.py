@@ -3,8 +3,6 @@
 URLs are accepted if a browser would accept them. Each error states the expected form.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Collection

@@ -13,8 +13,6 @@ A value in the credentials or in an option is then percent-encoded, so that the 
 what the variable held. Any other value, such as a host, a path or a whole URL, is inserted as it is.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket

@@ -5,8 +5,6 @@ Requests are multiplexed by id. Any thread or greenlet may call `start_request` 
 thread calls `request`, which does all of that. docs/CONTROL.md specifies the protocol.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket
@@ -26,7 +24,7 @@ _HELLO_S = 5.0
 _SEND_AGAIN_S = 0.005
 _CHUNK_BYTES = 65_536
 _MESSAGE_MAX_BYTES = 64 * 1024 * 1024  # enough for over 100,000 members
-ControlMessage = dict[str, Any]
+type ControlMessage = dict[str, Any]
 _FINAL_RESPONSES = ("outcome", "offers", "files", "picture", "problem")  # message types that end a request
 LIVE_STATUSES = ("ok", "suspect")  # values of a row's `status` that mean a current member
 
@@ -177,7 +175,7 @@ class ControlClient:
             while rest:
                 try:
                     rest = rest[self._sock.send(rest) :]
-                except (BlockingIOError, TimeoutError):  # the reader sets the socket's timeout
+                except BlockingIOError, TimeoutError:  # the reader sets the socket's timeout
                     time.sleep(_SEND_AGAIN_S)
                 except OSError:
                     return

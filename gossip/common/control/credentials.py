@@ -4,8 +4,6 @@ Both ends use SO_PEERCRED. A client refuses a socket that another user may have 
 write access only to root and its own user.
 """
 
-from __future__ import annotations
-
 import os
 import pwd
 import socket

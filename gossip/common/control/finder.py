@@ -9,8 +9,6 @@ take its place. The finder therefore compares greetings (`hello`), and prefers i
    unless it is the former node with new settings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The names under which a member appears where names have no domain: in an ssh config or an inventory."""
 
-from __future__ import annotations
-
 import re
 
 from gossip.core.wire.address import Address

@@ -5,8 +5,6 @@ from the library's `Member`, whose released fields differ (there, `name` may be 
 by address). Both are built from a `MemberRow`.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

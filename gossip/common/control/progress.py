@@ -1,7 +1,5 @@
 """A progress note for command-line tools that wait for a node, so that they do not appear to hang."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ where it arrives, so that mypy checks every later read. The node's side is `Memb
 the library must not import that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 

@@ -7,8 +7,6 @@ Blocking calls use the standard library rather than gevent. `call` must start fa
 gevent has patched the standard library anyway.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

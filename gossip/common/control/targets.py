@@ -3,8 +3,6 @@
 Only clients need this. A node just listens, with `sockets.py`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """Read a node's decision whether its member list is complete, for `follow`, `roll` and the library."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 from typing import Any
 

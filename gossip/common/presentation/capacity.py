@@ -6,8 +6,6 @@ the checks of services that select the role or port in question count. A further
 services, because tags cannot tell an application from its exporter.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 

@@ -1,7 +1,5 @@
 """Sentences about a `LivenessSurvey`, for the `disagree` command and the web UI."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from gossip.common.presentation.member_text import join_with_and

@@ -4,8 +4,6 @@ A host can be in several states, such as drained and dead. Each view prints only
 one, so a filter must not depend on the printed text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Set
 from typing import Final
 

@@ -4,8 +4,6 @@ A number alone is no evidence of a port: `node=1204` is a place. A service's `po
 only the load balancer defines services, and any node may send the alert. So the tag's name counts too.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Final

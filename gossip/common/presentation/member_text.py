@@ -4,8 +4,6 @@ The web UI, the `explain` command and alerts all take their wording from here, s
 is meant for operators who do not know the protocol.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -26,7 +24,7 @@ from gossip.core.views.selection import Policy, find_unserved, list_services, se
 from gossip.core.wire.health_tags import FailingCheck, describe_starting
 
 UNNAMED_CHECK: Final = "a service"  # stands in for check names that did not fit in the record
-TimeFormatter = Callable[[float, float], str]  # formats a Unix time, given the current time
+type TimeFormatter = Callable[[float, float], str]  # formats a Unix time, given the current time
 _REASON_MAX = 200
 _MINUTE_S = 60
 _HOUR_S = 3600

@@ -9,8 +9,6 @@ A host that refuses or accepts connections is up, and only gossipd on it is down
 at all, this node cannot tell a crash from a partition. `outage_text.py` turns outages into sentences.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
@@ -34,8 +32,8 @@ _GROUP_WINDOW_S = 20.0  # problems that begin within this time of each other for
 _PARTITION_WINDOW_S = 60.0  # members that stop responding within this time may have one cause
 _MAY_RUN: Final = "The hosts may still be running."
 
-HostViews = Sequence[MemberView]
-HistoryLookup = Callable[[HostId], Iterable[HistoryEntry]]  # returns a host's history, oldest first
+type HostViews = Sequence[MemberView]
+type HistoryLookup = Callable[[HostId], Iterable[HistoryEntry]]  # returns a host's history, oldest first
 
 
 class OutageKind(StrEnum):

@@ -4,8 +4,6 @@ Names, tags and check output are chosen by members and cannot be trusted. Every 
 `printable`, or the `escape` argument, with which a caller can also keep a chat from turning it into a link.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
@@ -27,7 +25,7 @@ _MAX_NAMED_HOSTS: Final = 4  # in a headline or title
 _MAX_LISTED_HOSTS: Final = 10  # in a list of hosts
 _MAX_LIST_BYTES: Final = 450  # so that a sentence with two lists fits every receiver's size limit
 SERVICES_MAX: Final = 3  # roles or other services in one sentence
-Escaper = Callable[..., str]  # makes untrusted text safe to show; takes an optional maximum length
+type Escaper = Callable[..., str]  # makes untrusted text safe to show; takes an optional maximum length
 
 
 def format_outage(outage: Outage, escape: Escaper = printable, *, identify_host: bool = False) -> str:

@@ -1,7 +1,5 @@
 """Short phrases for a terminal or a status line: untrusted text, durations, counts and reasons."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """The words for each kind of announced problem. A record has only the kind, a subject and a reason."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 

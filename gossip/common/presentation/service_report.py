@@ -3,8 +3,6 @@
 The `services` command, `status`, `drain`, the metrics, the web UI and the Consul catalog read these reports.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 

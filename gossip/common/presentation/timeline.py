@@ -4,8 +4,6 @@ Consecutive history entries of the same kind within a few seconds are merged int
 of a rack reads as one event.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

@@ -5,8 +5,6 @@ file that `follow` wrote last. Services are not gossiped, so any former member m
 exception is a host of the drained one's role that left: that is a reboot or a scale-in, and ordinary work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final, Protocol
 

@@ -1,7 +1,5 @@
 """The argument parser that all subcommands use. Errors are one line and suggest the intended option."""
 
-from __future__ import annotations
-
 import argparse
 import re
 import shlex

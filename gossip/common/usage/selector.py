@@ -8,14 +8,12 @@ Every command calls `Selector.prepare_for_acting` first, also those that only li
 preview. `gossip.server.commands.selection` has the further words that only lists understand.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from fnmatch import translate
 from functools import cache, partial
 from operator import eq
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 from gossip.common.util.slices import in_slices
 from gossip.common.util.typos import find_tag_typo
@@ -33,7 +31,6 @@ class Host(Protocol):
     def tags(self) -> Mapping[str, str]: ...
 
 
-_Host = TypeVar("_Host", bound=Host)
 _NUMBER: Final = re.compile("[0-9]+")
 
 
@@ -55,7 +52,7 @@ class TagTerm(NamedTuple):
         """Whether the term accepts just one value."""
         return not (self.is_negated or self.is_pattern)
 
-    def select(self, hosts: Iterable[_Host]) -> list[_Host]:
+    def select[HostT: Host](self, hosts: Iterable[HostT]) -> list[HostT]:
         """Return the hosts that satisfy this term, in the given order."""
         matches = compile_pattern(self.value) if self.is_pattern else partial(eq, self.value)
 
@@ -83,7 +80,7 @@ class Selector(NamedTuple):
     names: tuple[str, ...] = ()
     tags: tuple[TagTerm, ...] = ()
 
-    def select(self, hosts: Sequence[_Host], *, allow_parts: bool = False) -> list[_Host]:
+    def select[HostT: Host](self, hosts: Sequence[HostT], *, allow_parts: bool = False) -> list[HostT]:
         """Return the selected hosts, in the given order. Only commands that list may `allow_parts`."""
         if self.names:
             hosts = _unite_subsets(
@@ -175,7 +172,7 @@ def parse_tag_term(word: str) -> TagTerm:
     return TagTerm(word, key, value, is_negated, has_wildcard(value))
 
 
-def select_named(hosts: Sequence[_Host], word: str, *, allow_parts: bool = False) -> list[_Host]:
+def select_named[HostT: Host](hosts: Sequence[HostT], word: str, *, allow_parts: bool = False) -> list[HostT]:
     """Return the hosts whose name, address or IP matches `word`, or else those with that port.
 
     If there are none and `allow_parts` is set, return those whose name or address contains the word.
@@ -204,7 +201,7 @@ def is_about_hosts(hosts: Sequence[Host], word: str) -> bool:
     return any(text and _NUMBER.sub("0", text) == shape for text in known)
 
 
-def select_containing(hosts: Sequence[_Host], part: str) -> list[_Host]:
+def select_containing[HostT: Host](hosts: Sequence[HostT], part: str) -> list[HostT]:
     """Return the hosts with `part` in their name or address. A bare number is no part of an address."""
     is_ip = "." in part or ":" in part
     return [
@@ -229,7 +226,9 @@ def compile_pattern(pattern: str) -> Callable[[str], object]:
     return re.compile(translate(pattern.replace("[", "[[]"))).match
 
 
-def _unite_subsets(hosts: Sequence[_Host], subsets: Sequence[Sequence[_Host]]) -> Sequence[_Host]:
+def _unite_subsets[HostT: Host](
+    hosts: Sequence[HostT], subsets: Sequence[Sequence[HostT]]
+) -> Sequence[HostT]:
     """Return the `hosts` that are in any subset. Rows cannot be hashed, and two may share an address."""
     if len(subsets) == 1:
         return subsets[0]

@@ -4,8 +4,6 @@ To add a subcommand, add a row and run `make docs`. A row names its function as 
 so reading the table imports no command.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Enum, auto
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Replace a file so that readers, also after a power failure, see either the old or the new content."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ Each program starts through `posix_spawn` in its own session, with the signal ha
 that it would get from a shell. Pass its output through `redact_passwords` before logging or sending it.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import resource

@@ -1,7 +1,5 @@
 """Count the cores that this process may use, which in a container or under `taskset` are not all."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import suppress

@@ -6,8 +6,6 @@ makes the call in a thread, which it can leave behind. Each path has at most one
 Only a running node, `doctor` and `follow` set the limit. A start waits, because a share may be slow to mount.
 """
 
-from __future__ import annotations
-
 import _thread
 import errno
 import sys
@@ -16,9 +14,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from threading import get_native_id
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
-T = TypeVar("T")
 HUNG_S = 10.0  # a disk that answers sooner is merely slow
 HUNG: Final = "the disk does not respond"
 _NEXT_HUNG_S: Final = 2.0  # the limit while another path hangs, because both are probably on one disk
@@ -46,7 +43,7 @@ def limit_disk_waits() -> Iterator[None]:
         _limited_threads.remove(get_native_id())
 
 
-def call_disk(path: str | Path, function: Callable[[], T], *, may_yield: bool = True) -> T:
+def call_disk[T](path: str | Path, function: Callable[[], T], *, may_yield: bool = True) -> T:
     """Return the result of `function`, which accesses `path` and does not use gevent, or raise its error.
 
     Within `limit_disk_waits`, raise DiskHungError after `HUNG_S`, or sooner if `path` still hangs. Other
@@ -71,7 +68,7 @@ def _get_unpatched(name: str) -> Any:
     return getattr(_thread, name)
 
 
-class _Call(Generic[T]):
+class _Call[T]:
     """One call in a native thread. It is listed in `_running` until it has a `result` or an `error`."""
 
     result: T

@@ -1,10 +1,8 @@
 """Recognise resource exhaustion (descriptors, memory, disk, threads), which is temporary and not a bug."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from gevent.util import wrap_errors
 
@@ -35,14 +33,11 @@ def exhausted_resource(error: BaseException | None) -> str:
     return ""
 
 
-T = TypeVar("T")
-
-
 class ThreadUnavailableError(OSError):
     """The system cannot start another thread at the moment."""
 
 
-def run_in_thread(pool: Any, function: Callable[..., T], *args: object) -> T:
+def run_in_thread[T](pool: Any, function: Callable[..., T], *args: object) -> T:
     """Call `function(*args)` in a gevent thread pool and return the result. Only this greenlet blocks.
 
     Re-raise the function's OSError or ValueError. Raise ThreadUnavailableError if no thread can be started.

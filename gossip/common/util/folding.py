@@ -4,8 +4,6 @@ A node always sends all rows, and marks those that may be folded with a line kin
 whether its output goes to a terminal. This module imports nothing, because `gossipd call` must start fast.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 LEFT_EARLIER = "left-earlier"

@@ -1,7 +1,5 @@
 """Format values for one-line messages: escaped, shortened and with secrets redacted."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping
@@ -22,7 +20,7 @@ def format_value(value: object) -> str:
         return f'"{abbreviate(value)}"'
     try:
         text = _format_toml(value)
-    except (ValueError, RecursionError):  # too many digits, or nested too deeply for this Python
+    except ValueError, RecursionError:  # too many digits, or nested too deeply for this Python
         return _TOO_LONG
     return abbreviate(text) if len(text) <= _TEXT_MAX else _TOO_LONG
 

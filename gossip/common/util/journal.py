@@ -1,7 +1,5 @@
 """Priorities in systemd's journal, which reads them from a prefix of each line; see sd-daemon(3)."""
 
-from __future__ import annotations
-
 import os
 from typing import Final
 

@@ -10,8 +10,6 @@ runs over the following columns, and the rest of its row continues below:
     lb-1   healthy  role=lb
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from itertools import groupby

@@ -8,8 +8,6 @@ The builds run this file by path, so it imports only the standard library. As a 
 project's files into the directory that its argument names.
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 import tomllib

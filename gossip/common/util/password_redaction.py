@@ -6,8 +6,6 @@ languages, or by their format. The same patterns find the secrets in the program
 process's environment, and those are then removed wherever they occur in the output.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Expand paths that users write in settings, where no shell does it for them."""
 
-from __future__ import annotations
-
 import os
 import re
 from typing import Final

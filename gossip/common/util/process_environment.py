@@ -1,7 +1,5 @@
 """Read the environment of another process, such as a running node."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -6,8 +6,6 @@ an installed package, a container image and a Python program that embeds a node.
 `gossip/cli/preflight.py` reports a missing package with this module, so it imports no third-party package.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """A progress bar on standard error, for long-running commands such as `load` and `sim`."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable

@@ -5,8 +5,6 @@ limited to 128 KiB, and every user could read its webhook URLs in `ps`. The opti
 itself, as `inline_settings` writes it.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from typing import Final

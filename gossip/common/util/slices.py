@@ -6,14 +6,11 @@ greenlet `in_slices` has no effect, so code that must not be interleaved, such a
 the same functions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextvars import ContextVar
 from time import monotonic
-from typing import Final, TypeVar
+from typing import Final
 
-T = TypeVar("T")
 _SLICE_S: Final = 0.004
 _PAUSE_S: Final = 1e-6  # with 0, this greenlet could resume before sockets are polled
 _ITEMS_PER_CLOCK_CHECK: Final = 32  # a shorter sequence never yields
@@ -29,7 +26,7 @@ def enable_time_slicing(pause_s: float = _PAUSE_S) -> None:
     _pause_s.set(pause_s)
 
 
-def in_slices(items: Iterable[T]) -> Iterable[T]:
+def in_slices[T](items: Iterable[T]) -> Iterable[T]:
     """Return the same items, yielding to the event loop between them if this greenlet is time-sliced.
 
     Other greenlets run during a yield, so the underlying collection may change while it is iterated.
@@ -50,7 +47,7 @@ def yield_if_due() -> None:
         _slice_deadline.set(monotonic() + _SLICE_S)
 
 
-def _iterate_in_slices(items: Iterable[T]) -> Iterator[T]:
+def _iterate_in_slices[T](items: Iterable[T]) -> Iterator[T]:
     """Yield the items, checking after every `_ITEMS_PER_CLOCK_CHECK` whether the slice has run out."""
     for number, each in enumerate(items, 1):
         yield each

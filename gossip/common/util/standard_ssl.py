@@ -6,8 +6,6 @@ system's CAs to every context, so any certificate from a public or company CA wo
 This module is imported before gevent's monkey patches, so it must not import `ssl`.
 """
 
-from __future__ import annotations
-
 import sys
 import warnings
 

@@ -13,8 +13,6 @@ Otherwise it is tried with exponential back-off, which leaves twelve stuck runs 
 delay, their number would grow steadily.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal
@@ -65,7 +63,7 @@ class StuckRun:
         """Kill the process group of a session's `leader`, and abandon the run. Does not wait."""
         try:
             os.killpg(leader, signal.SIGKILL)
-        except (PermissionError, ProcessLookupError):  # it runs as another user, or has just exited
+        except PermissionError, ProcessLookupError:  # it runs as another user, or has just exited
             self.abandon(lambda: True)
         else:
             self.abandon(has_ended)

@@ -4,8 +4,6 @@ Use these helpers instead of testing the platform's name. Set an option that is 
 `try_setsockopt`: an emulator may reject it, and macOS rejects all options once the peer has disconnected.
 """
 
-from __future__ import annotations
-
 import fcntl
 import resource
 import select

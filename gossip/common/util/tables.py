@@ -1,7 +1,5 @@
 """Lay out tables for terminals."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 
@@ -24,7 +22,7 @@ def iter_aligned_rows(rows: Sequence[Sequence[str]]) -> Iterator[str]:
     columns = zip(*rows, strict=True)
     widths = [max(map(len if "".join(column).isascii() else display_width, column)) for column in columns]
     for row in rows:
-        yield "  ".join(map(_pad_cell, row, widths)).rstrip()
+        yield "  ".join(map(_pad_cell, row, widths, strict=False)).rstrip()
 
 
 def _pad_cell(cell: str, columns: int) -> str:
@@ -34,4 +32,4 @@ def _pad_cell(cell: str, columns: int) -> str:
 def format_numeric_row(row: Iterable[str], widths: Sequence[int]) -> str:
     """Return a row with fixed column `widths`: the first cell left-aligned, the others right-aligned."""
     name, *others = row
-    return f"{name:{widths[0]}}" + "".join(map(str.rjust, others, widths[1:]))
+    return f"{name:{widths[0]}}" + "".join(map(str.rjust, others, widths[1:], strict=False))

@@ -4,8 +4,6 @@ Printing does not fail because of the locale or because the reader has closed th
 stream's encoding lacks are replaced by ASCII look-alikes or JSON escapes, so a line of JSON stays valid.
 """
 
-from __future__ import annotations
-
 import atexit
 import codecs
 import os

@@ -1,7 +1,5 @@
 """End a user's program as an init system does: SIGTERM, a grace period to clean up, and then SIGKILL."""
 
-from __future__ import annotations
-
 import math
 import os
 import signal

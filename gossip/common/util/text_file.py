@@ -4,8 +4,6 @@ Text is UTF-8, with or without a byte-order mark, and with any line endings. Log
 `gossip.common.util.text_lines`.
 """
 
-from __future__ import annotations
-
 import codecs
 import os
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ They are UTF-8, and may have byte-order marks and CRLF line endings. A log may a
 with zero bytes, as log rotation leaves it. Size limits apply after decompression.
 """
 
-from __future__ import annotations
-
 import codecs
 import errno
 import os

@@ -1,7 +1,5 @@
 """Read TOML, and explain common syntax errors such as missing or typographic quotes."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 import unicodedata

@@ -1,7 +1,5 @@
 """Detect common typos: misspelt names, separators in tags, `:` for `=`, and typographic quotes."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable
 from typing import Final

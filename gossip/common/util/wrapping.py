@@ -1,7 +1,5 @@
 """Wrap lines between words for a terminal. Widths are in terminal columns, of which 東 takes two."""
 
-from __future__ import annotations
-
 import re
 
 from gossip.common.util.tables import display_width

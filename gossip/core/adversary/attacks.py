@@ -9,8 +9,6 @@ An attacker describes itself truthfully wherever the attack allows, because a no
 cannot attack anyone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from random import Random
@@ -85,9 +83,9 @@ class AttackContext(Struct, frozen=True):
         return b"".join(line + b"\n" for line in lines)
 
 
-ReplyBuilder = Callable[[AttackContext], Iterator[ReplyStep]]
-UpdateBuilder = Callable[[AttackContext], bytes]
-EntryForger = Callable[[AttackContext], Iterable[Entry]]
+type ReplyBuilder = Callable[[AttackContext], Iterator[ReplyStep]]
+type UpdateBuilder = Callable[[AttackContext], bytes]
+type EntryForger = Callable[[AttackContext], Iterable[Entry]]
 
 
 class Attack(Struct, frozen=True):

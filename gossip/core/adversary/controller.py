@@ -4,8 +4,6 @@
 strategies are in `attacks.py`, which an honest node does not import.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from functools import partial
 from hashlib import blake2b

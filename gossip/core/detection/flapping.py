@@ -11,8 +11,6 @@ flapping if it has kept refuting for 45 seconds. Accusers cannot cause that, bec
 refutes at most five times in a row (`refutation.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

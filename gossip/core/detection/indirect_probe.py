@@ -19,8 +19,6 @@ The same line also accuses the target (`FailureDetector.handle_accusation`). The
 one accusation is enough to start a suspicion, whereas a prober with a broken link needs a relay every time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from hashlib import blake2b
 from math import inf

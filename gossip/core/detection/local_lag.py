@@ -4,8 +4,6 @@ To a node that gets too little CPU, every peer looks slow. This is the only meas
 reports it. Congestion control, the failure detector and refutations all read it.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from enum import Enum, auto
 from math import inf

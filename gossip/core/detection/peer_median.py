@@ -5,8 +5,6 @@ So only the latest measurement of each peer counts. One host can run many member
 first within each host and then across hosts. A tie goes to the lower value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import NamedTuple
 

@@ -11,8 +11,6 @@ can prove that the line is a few seconds old at most (`core/uptime.py`). Just af
 the age is unknown. Such an *undated* refutation proves nothing, and only shows that the member is busy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from math import inf
 from typing import Literal
@@ -46,7 +44,7 @@ _MIN_UNDATED_INTERVAL_S = 5.0  # longer than a flood takes, because only this li
 _BURST, _REFILL_S = 5, 60.0  # so that malicious neighbours cannot make this node flood the cluster
 _MAX_SLEW_S = 1.0  # NTP corrects small errors by changing the rate of the monotonic clock too
 
-Verdict = Literal["accepted", "undated", "ignored", "forged"]
+type Verdict = Literal["accepted", "undated", "ignored", "forged"]
 
 
 class Refutations:

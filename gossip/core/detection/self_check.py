@@ -10,8 +10,6 @@
   probed most often, so after any disagreement the node asks further members before it blames itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from math import inf
 from random import Random

@@ -11,8 +11,6 @@ On a quiet network all of these are small, and failures are detected as fast as 
 samples age out quickly, because nodes that start together are slow for only a few seconds.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 from gossip.core.detection.local_lag import LocalLag

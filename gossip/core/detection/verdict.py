@@ -24,8 +24,6 @@ The functions here are pure; `failure_detector.py` keeps the state. Durations ar
 settings. A legacy peer has its own rule (`legacy.py`).
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import NamedTuple
 

@@ -17,8 +17,6 @@ Only outbound streams are used, because an attacker chooses whom it dials. A rou
 A member that may be lying gets further pulls (`membership/audits.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import islice, zip_longest
 from random import Random

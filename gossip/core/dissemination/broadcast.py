@@ -7,8 +7,6 @@ At most five records per second are sent for any one member. Further records are
 sent when the limit allows. Leave records are never delayed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from math import inf
 

@@ -9,8 +9,6 @@ pauses would use it up. Apart from that, only members that answer extend it, so 
 up discovery by inventing candidates.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from math import inf
 from typing import Final

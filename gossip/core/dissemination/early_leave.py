@@ -8,8 +8,6 @@ members among them. A request shows only the client's IP, so a node without data
 waits instead, because the peer that has found it dials at once. A node without clients does neither.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from math import inf
 

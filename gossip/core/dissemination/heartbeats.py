@@ -1,7 +1,5 @@
 """When a stream sends heartbeats, and when it counts as silent, for both the daemon and the simulator."""
 
-from __future__ import annotations
-
 from math import ceil
 from typing import NamedTuple
 

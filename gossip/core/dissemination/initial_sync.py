@@ -11,8 +11,6 @@ which may be from the running cluster. If neither has anything left to probe, th
 `completeness.py` puts a deadline on all of this. Times are monotonic seconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import inf
 

@@ -10,8 +10,6 @@ for a while, with exponential back-off and jitter. A refused connection costs th
 With more seeds than request slots, the seeds take turns: those that got no slot go first at the next attempt.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from math import inf
 from random import Random

@@ -12,8 +12,6 @@ its table, and joins in one of three ways:
 Joining is never undone.
 """
 
-from __future__ import annotations
-
 from gossip.core.dissemination.join import JoinSchedule
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.wire.address import Address

@@ -16,8 +16,6 @@ Streams also carry heartbeats. The driver sends an empty line on an idle stream,
 while its peer is under suspicion, because it is the cheapest way for a slow peer to answer.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from math import inf

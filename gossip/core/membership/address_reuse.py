@@ -10,8 +10,6 @@ of this cluster. A node that lists nobody must be the host that had the address 
 the first node of a new cluster. `cluster_move.py` covers a member that takes its data to another cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from gossip.core.host import is_same_host

@@ -13,8 +13,6 @@ news of a real liar floods the cluster, whereas a false report costs one pull an
 like any other pull on the wire (`dissemination/anti_entropy.py`). Times are monotonic seconds.
 """
 
-from __future__ import annotations
-
 from math import inf
 from random import Random
 

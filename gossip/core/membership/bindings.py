@@ -11,8 +11,6 @@ So only the member itself can cause its ban. A node that bans a member, or sees 
 `#binding` to its neighbours. Each of them probes the member, and passes on what it has seen itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -11,8 +11,6 @@ whole cluster asks that member, and probes its victim, only about once per round
 Times are monotonic seconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from itertools import islice
 from math import inf

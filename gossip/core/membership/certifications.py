@@ -11,8 +11,6 @@ expire while its probe was still queued, and a service that requires certified t
 binding from a snapshot starts out STALE.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from math import inf
 from random import Random
@@ -31,7 +29,7 @@ from gossip.core.wire.binding import Binding
 _RENEWAL_S: Final = 10.0
 _RENEWALS_PER_SECOND: Final = 50  # all nodes probe each other at once, so a large cluster gets more time
 
-TrustedBindings = Container[tuple[Address, Binding]]
+type TrustedBindings = Container[tuple[Address, Binding]]
 
 
 class BindingRenewals:

@@ -1,7 +1,5 @@
 """Which hosts have changed, for the snapshot and for the server's directory."""
 
-from __future__ import annotations
-
 from gossip.core.host import HostId
 
 

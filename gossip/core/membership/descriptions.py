@@ -1,7 +1,5 @@
 """Events for changes in how a node describes itself: its name, its tags and its health."""
 
-from __future__ import annotations
-
 from gossip.core import events as ev
 from gossip.core.bounded_dict import put_bounded
 from gossip.core.membership.table import MemberTable

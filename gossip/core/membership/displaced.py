@@ -5,8 +5,6 @@ tombstone stays here until it is retired or expires. Meanwhile a late leave reco
 the host may get a successor at any address (`succession.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace

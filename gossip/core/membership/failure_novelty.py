@@ -6,8 +6,6 @@
 - "routine": a retry of a tombstone failed like the previous retry.
 """
 
-from __future__ import annotations
-
 from gossip.core.bounded_dict import put_bounded
 from gossip.core.events import Novelty, RequestPurpose
 from gossip.core.membership.lifecycle import Membership

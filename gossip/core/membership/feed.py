@@ -8,10 +8,7 @@ Changes travel among a handler's events, which keeps both in one order, but they
 coalesced: a host that joins and leaves within one handler has two changes, each with its own views.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
-from typing import Generic, TypeVar
 
 from gossip.core.effects import Instant
 from gossip.core.events import Event
@@ -19,10 +16,8 @@ from gossip.core.host import DisplacedHost, HostId, address_of
 from gossip.core.membership.changes import Changes
 from gossip.core.states import Cause
 
-_View = TypeVar("_View")  # always `MemberView`, which a higher layer defines
 
-
-class HostChange(Event, Generic[_View], name=""):
+class HostChange[View](Event, name=""):  # View is always `MemberView`, which a higher layer defines
     """One change of a host. A view is None while the host is neither a member nor a tombstone.
 
     `reason` explains a death or a leave, as in `MemberBlacklisted`.
@@ -30,8 +25,8 @@ class HostChange(Event, Generic[_View], name=""):
 
     host: HostId
     cause: Cause
-    before: _View | None
-    after: _View | None
+    before: View | None
+    after: View | None
     reason: str = ""
 
     @property

@@ -9,8 +9,6 @@ to delay real candidates behind invented ones, or to waste its time. The defence
 - a strike is followed up until the peer is banned or behaves (`audits.py`).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Sequence
 from math import inf

@@ -5,8 +5,6 @@ displaced there (`displaced.py`), return elsewhere (`succession.py`), or vanish 
 (`witnesses.py`). Methods return the events and the changes (`feed.py`) that they cause.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import partial
 from heapq import merge

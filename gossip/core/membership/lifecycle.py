@@ -9,8 +9,6 @@ When one of several members that were lost together rejoins, a partition has pro
 are retried at once. Methods return the events that they cause.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from math import inf

@@ -8,8 +8,6 @@ Peers reject incarnations too far in the future. If the clock was ahead and is t
 generates a new key, under which the incarnation can start lower.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from math import ceil

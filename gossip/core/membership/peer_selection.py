@@ -7,8 +7,6 @@ One host can run a thousand members. So every second pick goes to a network that
 current cycle, even if that repeats a member early. This changes nothing when each member has its own host.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from random import Random
 

@@ -10,8 +10,6 @@ Only discovery reads this. The member table, hooks and alerts treat such a host 
 Times are monotonic seconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable
 from math import inf
 from typing import Literal
@@ -24,7 +22,7 @@ from gossip.core.peers import Member, Tombstone
 from gossip.core.wire.address import Address
 
 # How discovery treats a presumed host: like a healthy one, or only as a last resort.
-Presumption = Literal["healthy", "unsure"]
+type Presumption = Literal["healthy", "unsure"]
 
 _SETTLING_S = 10.0  # the time needed to find live members again after a partition
 

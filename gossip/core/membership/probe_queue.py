@@ -16,8 +16,6 @@ allows one more. A failed probe halves the limit and pauses the flow, with expon
 all flows together follows the load (`detection/congestion.py`).
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
 from enum import StrEnum
@@ -78,7 +76,7 @@ class PendingProbe(Struct):
 
 _INITIAL_LIMIT, _MAX_LIMIT = 16, 64  # probes in flight per flow
 _PAUSE_S, _PAUSE_MAX_S = 0.1, 3.0
-FlowKey = tuple[ProbeReason, Address | str | None]
+type FlowKey = tuple[ProbeReason, Address | str | None]
 
 
 class _Flow(Struct):

@@ -8,8 +8,6 @@ Bans are remembered too. Otherwise a member that behaves during its retries, and
 every ten seconds.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 from msgspec import Struct

@@ -9,8 +9,6 @@ successor takes over its predecessor's admission number. Otherwise the surviving
 a restart, replace the dead one, and close its alert.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from math import inf
 

@@ -7,8 +7,6 @@ differ (PROTOCOL.md, section 2).
 The table stores what it is given. `merge.py` decides what is accepted, and `lifecycle.py` who is a member.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Set
 from functools import lru_cache

@@ -21,8 +21,6 @@ new (`dissemination/initial_sync.py`).
 See PROTOCOL.md, section 4. Times are monotonic seconds.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Set
 from heapq import heapify, heappop, heappush

@@ -9,8 +9,6 @@ MISSING host's absence is *unexplained* until a witness has answered a pull with
 the host is DEAD.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence, Set
 
 from gossip.core import events as ev

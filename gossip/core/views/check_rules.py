@@ -5,10 +5,8 @@ not passed yet, but the host is still within `health.startup_s`. An *advisory* c
 no effect on service discovery.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 
 class Check(Protocol):
@@ -20,23 +18,20 @@ class Check(Protocol):
     def affects(self) -> tuple[str, ...] | None: ...
 
 
-_Check_co = TypeVar("_Check_co", bound=Check, covariant=True)
-
-
-class CheckReport(Protocol[_Check_co]):
+class CheckReport[CheckT: Check](Protocol):
     """The fields of a `MemberView` that describe its health checks."""
 
     @property
-    def failing(self) -> Sequence[_Check_co]: ...
+    def failing(self) -> Sequence[CheckT]: ...
     @property
-    def starting(self) -> Sequence[_Check_co]: ...
+    def starting(self) -> Sequence[CheckT]: ...
     @property
     def excused(self) -> Sequence[str]: ...
     @property
     def more_failing(self) -> int: ...
 
 
-def list_unexcused_checks(member: CheckReport[_Check_co]) -> tuple[_Check_co, ...]:
+def list_unexcused_checks[CheckT: Check](member: CheckReport[CheckT]) -> tuple[CheckT, ...]:
     """Return the failing checks that alerts and metrics report, including the advisory ones."""
     return tuple(check for check in member.failing if check.name not in member.excused)
 

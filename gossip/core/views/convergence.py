@@ -5,8 +5,6 @@ relayed the change, included the change in a reply, or replied that its digests 
 result is a lower bound among honest members; a malicious member can claim to have any change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Set
 
 from gossip.core import events as ev

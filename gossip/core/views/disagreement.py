@@ -7,8 +7,6 @@ A table shows a death only by omitting the member. So a garbled or truncated tab
 whole cluster dead, and a table with a `TableFlaw` gets no vote.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence, Set
 from enum import StrEnum
 from typing import NamedTuple

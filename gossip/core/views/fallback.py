@@ -9,8 +9,6 @@ host's view only if the host still qualifies when the view is built. So a ban or
 and a suspect whose check passes is listed in the very view that first shows it as dead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Set
 from typing import TYPE_CHECKING, NamedTuple
 

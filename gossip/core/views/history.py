@@ -9,8 +9,6 @@ others. Entries are stored in the snapshot and survive a restart.
 Times are Unix seconds by this node's clock.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import takewhile

@@ -4,8 +4,6 @@ Inspection uses the node's own parsers and applies the same acceptance rules as 
 no state.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Set
 from enum import StrEnum
@@ -27,7 +25,7 @@ MALFORMED = "malformed"  # begins like a record but does not parse
 DIRECTIVE = "our dialect"  # any other line that begins with `#`
 UNFINISHED = "unfinished"  # the last part of a truncated table, which is not held against the peer
 _ACCEPTED = frozenset({OK, KNOWN, SIGNED, DIRECTIVE, UNFINISHED})
-LineIterator = Callable[[Iterable[bytes]], Iterable[bytes]]
+type LineIterator = Callable[[Iterable[bytes]], Iterable[bytes]]
 
 
 class LineSubject(StrEnum):

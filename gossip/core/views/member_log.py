@@ -3,68 +3,62 @@
 `History` keeps its timeline here, and `Provenance` its audit trails. Each decides which entries to remove.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Mapping
-from typing import Generic, TypeVar
-
-_Key = TypeVar("_Key")  # identifies a member
-_Entry = TypeVar("_Entry")
 
 
-class MemberLog(Generic[_Key, _Entry]):
+class MemberLog[Key, Entry]:
     """Entries under increasing ids. The mappings that it returns are live views, oldest entry first."""
 
     def __init__(self) -> None:
         self._last_id = 0
-        self._entries: dict[int, _Entry] = {}
-        self._by_member: dict[_Key, dict[int, _Entry]] = {}
+        self._entries: dict[int, Entry] = {}
+        self._by_member: dict[Key, dict[int, Entry]] = {}
 
     @property
-    def entries(self) -> Mapping[int, _Entry]:
+    def entries(self) -> Mapping[int, Entry]:
         """All entries, by id."""
         return self._entries
 
     @property
-    def by_member(self) -> Mapping[_Key, Mapping[int, _Entry]]:
+    def by_member(self) -> Mapping[Key, Mapping[int, Entry]]:
         """The entries of each member that has any."""
         return self._by_member
 
-    def entries_for(self, member: _Key) -> Mapping[int, _Entry]:
+    def entries_for(self, member: Key) -> Mapping[int, Entry]:
         """Return one member's entries, by id."""
         return self._by_member.get(member, {})
 
-    def append(self, member: _Key, entry: _Entry) -> None:
+    def append(self, member: Key, entry: Entry) -> None:
         """Add `entry` as the newest."""
         self._last_id += 1
         entry_id = self._last_id
         self._entries[entry_id] = entry
         self._by_member.setdefault(member, {})[entry_id] = entry
 
-    def replace(self, member: _Key, entry_id: int, entry: _Entry) -> None:
+    def replace(self, member: Key, entry_id: int, entry: Entry) -> None:
         """Replace an entry, keeping its id and its place."""
         self._entries[entry_id] = entry
         self._by_member[member][entry_id] = entry
 
-    def move_member(self, member: _Key, target: _Key) -> None:
+    def move_member(self, member: Key, target: Key) -> None:
         """Hand all entries of a member over to `target`, keeping their ids."""
         entries = self._by_member.pop(target, {}) | self._by_member.pop(member, {})
         if entries:
             self._by_member[target] = dict(sorted(entries.items()))
 
-    def renew_member(self, member: _Key) -> None:
+    def renew_member(self, member: Key) -> None:
         """Make a member the last of `by_member`, if it has any entries."""
         if member in self._by_member:
             self._by_member[member] = self._by_member.pop(member)
 
-    def remove(self, member: _Key, entry_id: int) -> None:
+    def remove(self, member: Key, entry_id: int) -> None:
         """Remove one entry."""
         del self._entries[entry_id]
         del self._by_member[member][entry_id]
         if not self._by_member[member]:
             del self._by_member[member]
 
-    def evict_member(self, preferred: Container[_Key]) -> None:
+    def evict_member(self, preferred: Container[Key]) -> None:
         """Remove all entries of the oldest member that is not in `preferred`, or else of the oldest one.
 
         Members that are passed over become the newest, so that repeated calls do not scan them again.
@@ -76,7 +70,7 @@ class MemberLog(Generic[_Key, _Entry]):
             self._by_member[oldest] = self._by_member.pop(oldest)
         self.remove_member(next(iter(self._by_member)))
 
-    def remove_member(self, member: _Key) -> None:
+    def remove_member(self, member: Key) -> None:
         """Remove all entries of a member, if it has any."""
         for entry_id in self._by_member.pop(member, ()):
             del self._entries[entry_id]

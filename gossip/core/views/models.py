@@ -4,8 +4,6 @@
 decode views stay light. The fields of `MemberView` and `ConvergenceView` are released JSON keys.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property, lru_cache
@@ -37,7 +35,7 @@ from gossip.core.wire.record import Record
 _NOT_IN_LABELS = re.compile(r"[^a-zA-Z0-9_]")
 
 OutOfServiceReason = Literal["unhealthy", "starting", "drained"]
-FailedFallback = Literal["failing", "abandoned"]
+type FailedFallback = Literal["failing", "abandoned"]
 _RELEASED_KEYS = {
     "tombstone_age_s": "gone_s",
     "flapping_s": "unsteady_s",

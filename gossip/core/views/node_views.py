@@ -3,8 +3,6 @@
 Views are built on demand and are not updated afterwards.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from itertools import islice

@@ -4,8 +4,6 @@ The trail is derived from the node's events, so it agrees with the log. Each eve
 and an entry that repeats an earlier one only increases its count.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import NamedTuple
 

@@ -13,11 +13,9 @@ A node selects among its `MemberView` values, and a client among its `MemberRow`
 The library imports this module, so it must stay light.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from gossip.core.text import normalize_text
 from gossip.core.views.check_rules import Check, CheckReport, list_unexcused_checks
@@ -36,7 +34,7 @@ _WITHOUT_PORT: Final = ("",)  # a scope that no check can have: every query that
 _LOWEST_PORT: Final = 21  # FTP's; a tag with a lower number is a rack, a shard or a version
 
 # The instances of a host that are listed only by a fallback check: their port tags, by service.
-Fallback = Mapping[str, Sequence[str]]
+type Fallback = Mapping[str, Sequence[str]]
 
 
 class Tier(IntEnum):
@@ -152,9 +150,6 @@ class Selectable(Protocol):
     def availability(self) -> Availability: ...
 
 
-_Member = TypeVar("_Member", bound=Selectable)
-
-
 class Query(NamedTuple):
     """The filters of a request for members. All must match.
 
@@ -221,9 +216,9 @@ def build_query(tags: Mapping[str, str], port_tag: str | None = None) -> Query:
     return Query(pairs, (normalize_text(port_tag),) if port_tag else ())
 
 
-def select(members: Iterable[_Member], query: Query, policy: Policy) -> list[_Member]:
+def select[MemberT: Selectable](members: Iterable[MemberT], query: Query, policy: Policy) -> list[MemberT]:
     """Return the members that discovery lists for `query`, in the given order. `members` may be any rows."""
-    tiers: dict[float, list[_Member]] = {}
+    tiers: dict[float, list[MemberT]] = {}
     for member in members:
         if query.matches(member.tags):
             tiers.setdefault(_rank(member, query, policy), []).append(member)

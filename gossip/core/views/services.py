@@ -5,10 +5,8 @@ service at that port, so `select` can choose among instances exactly as it does 
 fallback check replaces what gossip knows of the member's connectivity, but none of those problems.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from gossip.core.views.selection import (
     Availability,
@@ -31,14 +29,13 @@ class Certifiable(Selectable, Protocol):
     def certified_tags(self) -> Mapping[str, str]: ...
 
 
-_Member = TypeVar("_Member", bound=Certifiable)
 _NO_FILTER = Query()
 
 
-class Instance(NamedTuple, Generic[_Member]):
+class Instance[MemberT: Certifiable](NamedTuple):
     """A member at one port of a service. `port_tag` is "" and `port` 0 if the service has no port tag."""
 
-    member: _Member
+    member: MemberT
     port_tag: str
     port: int
     availability: Availability
@@ -65,11 +62,11 @@ class Instance(NamedTuple, Generic[_Member]):
         return any(each.affects is None for each in self.availability.problems)
 
 
-def list_instances(
+def list_instances[MemberT: Certifiable](
     service: Service,
-    members: Iterable[_Member],
+    members: Iterable[MemberT],
     read_fallback: Callable[[Any], Fallback | None] = lambda member: member.fallback,
-) -> list[Instance[_Member]]:
+) -> list[Instance[MemberT]]:
     """Return all instances of a service, whatever their health, in the order of `members`.
 
     `read_fallback` is for the library, whose members cannot get another field without breaking their pickles.
@@ -89,8 +86,8 @@ def list_instances(
     return instances
 
 
-def select_instances(
-    service: Service, instances: Iterable[Instance[_Member]], policy: Policy, query: Query = _NO_FILTER
-) -> list[Instance[_Member]]:
+def select_instances[MemberT: Certifiable](
+    service: Service, instances: Iterable[Instance[MemberT]], policy: Policy, query: Query = _NO_FILTER
+) -> list[Instance[MemberT]]:
     """Return those of a service's `instances` that discovery lists. `query` adds filters to the service's."""
     return select(instances, query, policy.for_service(service))

@@ -4,8 +4,6 @@ An address identifies a node, so each has exactly one spelling on the wire, whic
 `parse_user_address` also accepts the looser forms that users type.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterable

@@ -9,8 +9,6 @@ A certificate carries its binding as URI names in `subjectAltName`, as SPIFFE do
 All other tags stay free. `membership/bindings.py` explains how nodes enforce a binding.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from hashlib import blake2b

@@ -8,8 +8,6 @@ others nothing else names the channel.
 All nodes must get the same result, so a change here causes duplicate alerts during a rolling upgrade.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

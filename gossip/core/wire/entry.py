@@ -1,7 +1,5 @@
 """The legacy entry, `address,timestamp,state`: Pygossip's unsigned description of a node."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import NamedTuple
 

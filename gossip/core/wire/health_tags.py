@@ -18,8 +18,6 @@ of their scopes. The same goes for the nameless row of starting checks.
 The tag also carries the node's announced problems, which are not part of its health; see `problem_rows.py`.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left
 from collections.abc import Callable, Mapping, Sequence
@@ -49,7 +47,7 @@ _RESTART_ROW: Final = ",restarted"
 _DRAIN_ROW_NAME: Final = ""  # takes the place of a check's name in the row of a drained host
 _SECONDS = re.compile(r"[0-9]{1,12}", re.ASCII)
 _ESCAPES: Final = {ord(" "): "+"} | {ord(mark): quote(mark) for mark in "+%,;"}
-_Fits = Callable[[Mapping[str, str]], bool]
+type _Fits = Callable[[Mapping[str, str]], bool]
 
 
 class FailingCheck(Struct, frozen=True):

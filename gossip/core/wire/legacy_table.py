@@ -5,8 +5,6 @@ The legacy table is Pygossip's format: one unsigned `address,timestamp,state` pe
 `pull.*` limits bound its time and memory.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Set
 from enum import StrEnum

@@ -45,8 +45,6 @@ add: before the key or signature in signed lines, and at the end of other lines.
 without a newline unless a docstring says otherwise.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from base64 import b64decode, b64encode
@@ -159,7 +157,7 @@ def parse_pull(line: bytes) -> Digest | None:
     members, events, *_ = (line.removeprefix(PULL) + b" ").split(b" ")
     try:
         return Digest(_unpack_digests(members), _unpack_digests(events) if events else [])
-    except (ValueError, struct.error):
+    except ValueError, struct.error:
         return None
 
 

@@ -4,8 +4,6 @@ A name takes the place of a health check's name, in the record and in alerts. Th
 A kind that only a later version knows counts as an advisory check.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, Literal, NamedTuple, cast, get_args
 

@@ -4,8 +4,6 @@ The rows have the form of advisory checks. But they are no part of the host's `H
 discovery, hooks and rolling deploys. They are added last, in whatever room the rest of the record has left.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
@@ -26,7 +24,7 @@ from gossip.core.wire.problem_names import UNCONFIRMED, parse_problem_name
 
 _REASON_SIZES: Final = (MAX_REASON_CHARS, 60, 40, 20)
 _UNCONFIRMED_MARK: Final = "?"  # stands for that reason if no reasons fit
-_Fits = Callable[[Mapping[str, str]], bool]
+type _Fits = Callable[[Mapping[str, str]], bool]
 
 
 def add_problem_rows(

@@ -9,8 +9,6 @@ Later versions may add fields before KEY. This version skips them and forwards t
 gossipd's own metadata travels in tags that begin with `gossipd.`.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Mapping, Sequence

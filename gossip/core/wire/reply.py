@@ -1,7 +1,5 @@
 """Read a peer's reply incrementally, within limits on its size and number of lines."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import StrEnum
 from math import inf

@@ -1,7 +1,5 @@
 """Match the scope of a health check, its `affects`, against a host's tags. Clients need this too."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 
 

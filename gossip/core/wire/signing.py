@@ -4,8 +4,6 @@ A signed line ends with a space and the signature. The signature covers the clus
 before that space, so a relay cannot alter a line, and a line from one cluster is invalid in another.
 """
 
-from __future__ import annotations
-
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from typing import Protocol
 

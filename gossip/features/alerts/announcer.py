@@ -8,8 +8,6 @@ to find them again. Otherwise a restart would cause a recovery alert, and the sa
 But they count as unconfirmed until they have lasted again, or a power-on would report the site's shutdown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import inf
 from time import monotonic, time

@@ -1,7 +1,5 @@
 """Decide how long to leave a receiver alone after it has refused an alert."""
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final
 

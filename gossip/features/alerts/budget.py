@@ -14,8 +14,6 @@ limit the damage. The scheduler counts a peer's claim only if it could have sent
 cluster's limit delays an incident only once: alerts sent while the incident waits do not extend its wait.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable
 from math import inf

@@ -9,8 +9,6 @@ delivery, and the fingerprints of the incidents. A claim may be false; `schedule
 it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator
 from functools import lru_cache

@@ -5,8 +5,6 @@ is not rejected as a bad request. Redirects are followed, and HTTP 429 is retrie
 A failure names the stage at which it happened, and quotes the receiver's explanation (see `responses`).
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -4,8 +4,6 @@ The sentences come from the same code as those of `status` and the web UI. Names
 members, so they are shortened and escaped: in a chat they must not become mentions, links or markup.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime

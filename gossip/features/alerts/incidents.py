@@ -11,8 +11,6 @@ cause no alert, but they are kept, so that every failure alert still gets its re
 This module does no I/O. Times are monotonic seconds unless stated otherwise.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
 from math import inf

@@ -6,8 +6,6 @@ receiver does not delay the others, and a second outbox for departures. The deci
 a restart does not repeat alerts.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence

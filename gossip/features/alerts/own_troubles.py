@@ -1,7 +1,5 @@
 """Which of a node's problems deserve an alert, and how long each must last to rule out ordinary work."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol

@@ -10,8 +10,6 @@ shift the turns of other alerts on some nodes only, and scaling a cluster down c
 deaths.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from hashlib import blake2b
 from math import inf
@@ -32,7 +30,7 @@ from gossip.core.wire.problem_names import UNCONFIRMED, parse_problem_name
 from gossip.features.alerts.incidents import IncidentTracker
 
 _DAY_S = 86_400.0
-_HealthSource = MemberView | ev.MemberUnhealthy | ev.MemberHealthy
+type _HealthSource = MemberView | ev.MemberUnhealthy | ev.MemberHealthy
 
 
 class HostSource(Protocol):

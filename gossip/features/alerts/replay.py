@@ -5,8 +5,6 @@ leaves more than that. If a replay took them all, the claim about the next outag
 sender would report that outage. This module has no clock and does no I/O.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Set
 from typing import Final, NamedTuple

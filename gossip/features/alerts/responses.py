@@ -4,8 +4,6 @@ Servers often echo the request's URL or the key that they reject. Any part of a 
 may be its key, and so may a header. These are removed from the quotation, however they are encoded.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable

@@ -28,8 +28,6 @@ crashes, drains and restarts among honest nodes of one version. The state kept h
   duplicate alerts in a mixed cluster.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import lru_cache

@@ -9,8 +9,6 @@ A reload compares the URLs (`find_predecessors`). The snapshot has no URLs, so a
 under which the incidents are saved (`derive_saved_keys`).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from hashlib import blake2b

@@ -10,8 +10,6 @@ That holds only for the same tags, because a restart that gives a new host its r
 application.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from hashlib import sha256
@@ -35,7 +33,7 @@ def identify_boot() -> str:
     try:
         init_started = _INIT_STAT.read_bytes().rpartition(b")")[2].split()[_START_TIME_FIELD]
         return f"{_BOOT_ID.read_text('ascii').strip()} {init_started.decode()}"
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return ""
 
 

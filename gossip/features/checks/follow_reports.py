@@ -4,8 +4,6 @@
 So whatever stops that loop makes the report overdue: an exit, SIGSTOP, a hung disk or a hung command.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

@@ -6,8 +6,6 @@ a Kubernetes probe, only redirects on the same host are followed, to any port an
 for a healthy host instead of this one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from string import punctuation
 from typing import Any, Final

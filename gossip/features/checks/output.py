@@ -1,7 +1,5 @@
 """Read the output of an `exec:` health check: the reason for a failure, or a Nagios plugin's warning."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -7,8 +7,6 @@ The periodic rehearsal stops at the first success, which is cheap and shows that
 also tries the other instances, to find a single one that this host cannot reach.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, Protocol
 

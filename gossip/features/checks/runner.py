@@ -1,7 +1,5 @@
 """Run one health check once: an HTTP request, a TCP connection or a program."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from time import monotonic

@@ -5,8 +5,6 @@ two pieces of evidence: /proc shows that the restriction is in force, and the co
 that the program ran into it. docs/DEPLOYMENT.md lists the overrides.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping, Sequence

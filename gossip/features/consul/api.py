@@ -4,8 +4,6 @@ A parameter is either honoured, known to make no difference here, or refused. No
 client would take the unfiltered answer for a filtered one.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial

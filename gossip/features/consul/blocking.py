@@ -5,8 +5,6 @@ restart. A client that presents a higher index, from another node or from before
 raises the counter.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Hashable
 from hashlib import blake2b

@@ -9,8 +9,6 @@ on using such an instance, and `?passing` returns it.
 Methods that take an `index` put it into the `ModifyIndex` of each object.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
 from uuid import NAMESPACE_URL, uuid5
@@ -24,7 +22,7 @@ from gossip.version import __version__
 
 _SERF_ALIVE: Final = 1
 
-Json = dict[str, Any]
+type Json = dict[str, Any]
 
 
 class Catalog:

@@ -1,7 +1,5 @@
 """Connect the hooks to a running node: queue their runs, answer queries, and save and restore their state."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections import Counter

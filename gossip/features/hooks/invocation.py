@@ -1,7 +1,5 @@
 """The input and the environment of a hook's program, which are those of Serf's event handlers."""
 
-from __future__ import annotations
-
 import re
 import sys
 from typing import NamedTuple

@@ -13,8 +13,6 @@ Handlers identify members by name, as Serf's do, or by IP. So when a host depart
 name or its address, the join of that member is reported afterwards, if necessary again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import assert_never
 

@@ -1,7 +1,5 @@
 """Run one hook: a bounded queue, and a greenlet that runs one program at a time."""
 
-from __future__ import annotations
-
 import os
 import re
 import time
@@ -31,7 +29,7 @@ _LOGGED_MAX = 200  # characters of what a program printed
 _MAX_REPEATS = 2  # of a run that crashes the node
 _UNSAVED_SHARE = 0.1  # of a long queue, which would otherwise cause one save for each run
 
-HookResult = tuple[str, bytes]  # the error ("" on success) and the program's output
+type HookResult = tuple[str, bytes]  # the error ("" on success) and the program's output
 
 
 class QueuedRun:

@@ -4,8 +4,6 @@ The snapshot's format includes the hooks' keys, the field names of the structs, 
 the named tuples. tests/compat/test_hook_state.py pins them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from hashlib import blake2b

@@ -4,8 +4,6 @@ Suppose that a hook disables an unhealthy host, and this node crashes before its
 recovers meanwhile, the snapshot and the cluster agree, and nothing would enable the host again.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ Browser requests must name an allowed host and come from the same origin. Other 
 may use any host name, except under /page/.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from ipaddress import ip_address

@@ -4,14 +4,12 @@ The labels of event metrics have fixed sets of values, so peers cannot increase 
 choose their own names and checks, so the gauges that name them are capped.
 """
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cache, partial
 from itertools import islice, product
-from typing import TYPE_CHECKING, Any, Final, TypeVar, get_args
+from typing import TYPE_CHECKING, Any, Final, get_args
 
 import gevent
 from msgspec import Struct
@@ -47,7 +45,6 @@ REFUSALS = (*_INVALID_REPLIES, "table_full", "too_many_on_ip", "not_allowed", *F
 TOMBSTONE_REASONS = ("misbehaving", "left", "cluster_mismatch", "address_reused", *FAILURES)
 
 _HTTP_CODES = ("200", "303", "400", "403", "404", "405", "409", "421", "429", "501", "503", OTHER)
-_Metric = TypeVar("_Metric", Counter, Histogram)
 _PROBLEMS_MAX = 100  # each is a time series
 _PULL_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10)
 _LAG_S = (1, 2, 3, 5, 7, 10, 15, 20, 30, 60, 120, 300, 900, 3600)
@@ -280,7 +277,9 @@ class EventMetrics:
         return _start_at_zero(histogram, labels)
 
 
-def _start_at_zero(metric: _Metric, labels: dict[str, Sequence[str]]) -> _Metric:
+def _start_at_zero[MetricT: (Counter, Histogram)](
+    metric: MetricT, labels: dict[str, Sequence[str]]
+) -> MetricT:
     """Create a series for each combination of label values."""
     for values in product(*labels.values()) if labels else ():
         metric.labels(*values)

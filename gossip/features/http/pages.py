@@ -4,8 +4,6 @@ To add one, give `HttpEndpoints` a method and an entry in `_routes`. Access by o
 separately, in `cross_site`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 from urllib.parse import parse_qsl

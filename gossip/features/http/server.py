@@ -8,8 +8,6 @@ response is sent. The probes need no slot. A blocking query or a stream trades i
 set. Only a client that has not sent its request yet is ever evicted.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -48,8 +46,8 @@ _TOO_LARGE = (
     b"expected headers of at most 16 KiB\r\n"
 )
 
-SiteHandler = Callable[[Mapping[str, Any]], HttpResponse | None]
-Application = Callable[[dict[str, Any], Callable[..., object]], Iterable[bytes]]
+type SiteHandler = Callable[[Mapping[str, Any]], HttpResponse | None]
+type Application = Callable[[dict[str, Any], Callable[..., object]], Iterable[bytes]]
 
 
 class _HeadTooLarge(ValueError):

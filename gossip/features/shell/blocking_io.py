@@ -5,14 +5,12 @@ would declare the node dead. Such calls run in a native thread instead. The call
 thread, so a shell that cannot write produces no more output, and nothing piles up or is lost.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, TextIO, TypeVar
+from typing import Any, TextIO
 
 import gevent
 from gevent.event import Event as Flag
@@ -21,11 +19,10 @@ from gevent.os import make_nonblocking, nb_read
 from gossip.server.log.destinations import VerbatimDestination
 from gossip.server.log.worker_thread import WorkerThread
 
-T = TypeVar("T")
 _WAKEUP_BYTES = 512
 
 
-def call_in_thread(function: Callable[[], T], timeout_s: float | None = None) -> T:
+def call_in_thread[T](function: Callable[[], T], timeout_s: float | None = None) -> T:
     """Run `function` in a new native thread; return its result or raise its error. Blocks only this greenlet.
 
     Raise TimeoutError after `timeout_s`, and OSError if no thread can be started. After a timeout or an

@@ -6,8 +6,6 @@ suggested. Shells lock the file while they change it. All file access blocks, so
 thread.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import re
@@ -189,7 +187,7 @@ class CommandHistory(History):
         if command and self.get_strings()[-1:] != [command]:
             self._history.append_string(command)
 
-    def load(self) -> AsyncGenerator[str, None]:
+    def load(self) -> AsyncGenerator[str]:
         return self._history.load()
 
     def get_strings(self) -> list[str]:

@@ -1,7 +1,5 @@
 """The prompt's key bindings and its completion menu."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 `RemoteShell` in `remote.py` offers the same methods for a node in another process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from time import time
 

@@ -1,7 +1,5 @@
 """The notices that wait to be printed above the prompt, each with its time."""
 
-from __future__ import annotations
-
 import io
 import os
 import time

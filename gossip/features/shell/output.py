@@ -1,7 +1,5 @@
 """Fit output to a terminal: line styles, word wrapping, and narrowing of tables and the toolbar."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 

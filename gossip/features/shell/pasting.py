@@ -1,7 +1,5 @@
 """Accept a command at the prompt in the form in which `status` and the manual print it: `gossipd members`."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -3,8 +3,6 @@
 Reads and writes happen in gevent's thread pool, so that a stalled pipe does not block the node.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Iterator
 from typing import IO, Any, assert_never
@@ -41,7 +39,7 @@ def run_piped_commands(node: NodeApi, input: IO[Any] | None, output: IO[Any] | N
                 return
     except UnreadableError as error:
         _write_lines(sink, [f"standard input: {error}"], encoding)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return  # closed or broken: the node runs on without a shell
 
 

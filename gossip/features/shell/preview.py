@@ -9,8 +9,6 @@ narrow the last answer, so most words cost the node one request. The line is par
 request, not for each key: a terminal without bracketed paste delivers a long line as thousands of keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 

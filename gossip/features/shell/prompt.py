@@ -8,8 +8,6 @@ Every write waits for the terminal in a `TerminalWriter`, so a stopped terminal 
 node. `notify` never writes: notices wait in a bounded queue.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os
@@ -398,7 +396,7 @@ class Prompt:
             self._write_message()
             try:
                 return await terminal.read_plain_line()
-            except (EOFError, asyncio.CancelledError):
+            except EOFError, asyncio.CancelledError:
                 self._print([""])  # end the line
                 raise
         return await self._active_session.prompt_async(handle_sigint=False)

@@ -6,8 +6,6 @@ too, some with SIGSTOP. As in a Unix shell, the program therefore gets a process
 `fg` to return to it, so a job that stops is continued at once.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -4,8 +4,6 @@ Three greenlets run in the background: one reads the node's messages, one polls 
 and one reconnects whenever the connection ends. Text from the node is escaped before it is displayed.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -42,7 +40,7 @@ _OVERVIEW_TIMEOUT_S = 2.0
 _TOOLBAR_EVERY_S = 1.0
 _TOOLBAR_WAIT_S = 60.0  # the request may queue behind a slow command
 _UNRESPONSIVE_AFTER_S = 10.0  # longer than commands normally take
-NoticeCallback = Callable[..., None]  # takes a notice and, optionally, its Unix time as `at`
+type NoticeCallback = Callable[..., None]  # takes a notice and, optionally, its Unix time as `at`
 
 
 class RemoteShell:
@@ -146,7 +144,7 @@ class RemoteShell:
     def _request_completions(self, text: str, timeout_s: float | None) -> Sequence[Suggestion]:
         try:
             items = self._client.start_request(do="complete", text=text).wait(timeout_s)["offers"]
-        except (TimeoutError, SocketError):
+        except TimeoutError, SocketError:
             return []
         return [
             Suggestion(printable(each["text"]), printable(each["meaning"]), min(each["replaces"], len(text)))
@@ -180,7 +178,7 @@ class RemoteShell:
             overview = msgspec.convert(request.wait(_OVERVIEW_TIMEOUT_S)["picture"], NodeOverview)
         except TimeoutError:
             return None
-        except (SocketError, msgspec.ValidationError):  # a newer node may have values that are unknown here
+        except SocketError, msgspec.ValidationError:  # a newer node may have values that are unknown here
             pass
         self._overview_request = None
         return overview
@@ -259,7 +257,7 @@ class RemoteShell:
             gevent.sleep(_TOOLBAR_EVERY_S)
 
 
-Shell = LocalShell | RemoteShell
+type Shell = LocalShell | RemoteShell
 
 
 def _styled_line(message: ControlMessage) -> StyledLine:

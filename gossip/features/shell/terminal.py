@@ -3,8 +3,6 @@
 Modes change with TCSANOW only. The other options wait for pending output, which would block the node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal
@@ -65,7 +63,7 @@ def no_echo(*, may_suspend: bool) -> Iterator[None]:
     """
     try:
         before = termios.tcgetattr(sys.stdin)
-    except (termios.error, ValueError):  # not a terminal
+    except termios.error, ValueError:  # not a terminal
         yield
         return
     modes = termios.tcgetattr(sys.stdin)

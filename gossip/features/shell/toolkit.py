@@ -4,8 +4,6 @@ Each function states why the documented way does not serve. `tests/unit/features
 if a release of prompt_toolkit changes one of these internals, or if another module of the shell uses one.
 """
 
-from __future__ import annotations
-
 import fcntl
 import struct
 import termios

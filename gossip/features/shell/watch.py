@@ -4,8 +4,6 @@ The view runs in the main greenlet. A second greenlet fetches the node's overvie
 keys keep working even if a remote node does not respond. `watch_view` renders the screen.
 """
 
-from __future__ import annotations
-
 import asyncio
 import codecs
 import time

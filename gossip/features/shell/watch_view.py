@@ -5,8 +5,6 @@ size. Whatever a node sends, no line is wider than the screen or contains a cont
 rows are formatted. Widths are in terminal columns, of which 東 takes two.
 """
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
@@ -26,7 +24,7 @@ from gossip.server.commands.registry import LINE_MAX
 from gossip.server.commands.selection import select_members
 from gossip.server.commands.tokens import scan_tokens, unquote_word
 
-ScreenLine = list[tuple[str, str]]  # prompt_toolkit's (style, text) fragments
+type ScreenLine = list[tuple[str, str]]  # prompt_toolkit's (style, text) fragments
 FILTER_MAX = LINE_MAX  # no word of `watch SELECTION` may be cut off
 _KEYS = ("s sort", "r reverse", "/ filter", "Enter explain", "b former", "? keys", "q quit")
 _RARE_KEYS = ("r reverse", "b former", "s sort", "/ filter", "Enter explain")  # dropped in this order

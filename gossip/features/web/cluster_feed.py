@@ -4,8 +4,6 @@ A browser gets the full state first, and then only the differences, at most once
 changes, it gets a heartbeat that scripts can observe, so that a stale page never claims that all is healthy.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence

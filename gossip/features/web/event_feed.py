@@ -5,8 +5,6 @@ A browser first gets the recent history and a "picture" of each node, which is a
 Each browser has a bounded queue. If it overflows, it is discarded, and the browser gets new snapshots.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial

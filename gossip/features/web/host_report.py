@@ -4,8 +4,6 @@ The day is a strip of consecutive periods, reconstructed from the member history
 may lack entries, so the host's current condition always decides the last period.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final, Literal
 
@@ -18,7 +16,7 @@ from gossip.core.views.models import HistoryEntry, MemberReport, MemberView
 from gossip.server.api import NodeApi
 from gossip.server.commands import explain
 
-Health = Literal["unknown", "healthy", "unhealthy", "drained", "dead", "absent"]
+type Health = Literal["unknown", "healthy", "unhealthy", "drained", "dead", "absent"]
 _DEPARTURES: Final[dict[str, Health]] = {
     "dead": "dead",
     "misbehaving": "absent",

@@ -5,8 +5,6 @@ node contact its peers are serialised, and the poll of all members is cached, so
 mean more concurrent load on the cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from time import monotonic
@@ -50,7 +48,7 @@ _NO_PROXY_BUFFERING = ("X-Accel-Buffering", "no")  # otherwise nginx buffers sev
 _LINES_MAX = 2000  # of a raw table
 _HOME_PAGES = {"ring": "index.html", "machines": "machines.html"}  # by the first word of the query string
 
-Environ = Mapping[str, Any]
+type Environ = Mapping[str, Any]
 
 
 class RequestRefused(Exception):

@@ -1,7 +1,5 @@
 """The web application of a demo host: what its health check tests, and what service discovery finds."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from gevent.pywsgi import WSGIServer

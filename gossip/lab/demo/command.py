@@ -8,8 +8,6 @@ With `--liars`, the nodes have no names and the last ones attack. `LieMonitor` t
 how much of the honest nodes' state is true, and which liars were caught.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import cached_property, partial

@@ -1,7 +1,5 @@
 """The actions that the demo's shell and web UI offer: kill or revive nodes, partition racks, fail checks."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
@@ -14,7 +12,7 @@ from gossip.lab.demo.node import DemoNode
 
 _MESSAGES_MAX = 20
 
-ActionParams = Mapping[str, str]
+type ActionParams = Mapping[str, str]
 
 
 class DemoControls:

@@ -4,8 +4,6 @@ The default page animates a simplified model, `gossip/features/web/static/lesson
 page replays two simulated clusters of real nodes instead.
 """
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Sequence
 from functools import cache, partial

@@ -1,7 +1,5 @@
 """Measure the effect of an attack in the demo, which runs every node and therefore knows the ground truth."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

@@ -3,8 +3,6 @@
 Every action over HTTP needs a bearer token, which only the URL printed by the demo contains.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from hmac import compare_digest

@@ -8,8 +8,6 @@ So the estimate counts every pull that was due, and weighs stalls and outages by
 pull that was left unfinished counts as a timeout.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import accumulate
 from math import inf

@@ -5,8 +5,6 @@ Pulling clients use the node's own request client, and raise OSError or BadReply
 Misbehaving clients expect to be disconnected, and raise OSError only if they cannot connect.
 """
 
-from __future__ import annotations
-
 import struct
 import sys
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 The exit status is that of `decide_exit_status`, or 1 if the node is unreachable, or 2 for invalid arguments.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 from collections.abc import Mapping, Sequence

@@ -8,8 +8,6 @@ once. To measure it, the node is paused with SIGSTOP until a fixed burst of clie
 are pinned to the same core and take turns of a few milliseconds.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal
@@ -87,7 +85,7 @@ class MetricComparison(NamedTuple):
         """
         logs = self._log_ratios
         observed = abs(sum(logs)) - 1e-9
-        sums = [abs(sum(map(mul, logs, signs))) for signs in product((1, -1), repeat=len(logs))]
+        sums = [abs(sum(map(mul, logs, signs, strict=False))) for signs in product((1, -1), repeat=len(logs))]
         return (
             sum(each >= observed for each in sums) < _SIGNIFICANCE_LEVEL * len(sums)
             and abs(self.relative_change) > _MIN_RELATIVE_CHANGE
@@ -248,7 +246,7 @@ def checkout_version(against: str) -> Iterator[Path]:
         try:
             resolved = git(["git", "rev-parse", "--verify", "--end-of-options", f"{against}^{{commit}}"])
             git(["git", "archive", "--format=zip", f"--output={archive}", resolved.stdout.strip()])
-        except (OSError, subprocess.CalledProcessError):
+        except OSError, subprocess.CalledProcessError:
             expected = "expected a directory with gossipd.py, or a commit of this project"
             raise TargetError(f"--against {against!r}: {expected}") from None
         shutil.unpack_archive(archive, name)

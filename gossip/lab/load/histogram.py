@@ -1,7 +1,5 @@
 """A compact histogram for latencies, with the bucket layout of HdrHistogram."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 

@@ -5,8 +5,6 @@ documented way to store finer values. Its CSV writer and its two tables still ro
 have no hook, so those three methods are replaced as well.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from locust import stats

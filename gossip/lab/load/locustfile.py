@@ -4,8 +4,6 @@ Each pull is one Locust request. As in `load`, misbehaving clients count towards
 The exit status follows the rule of `load`: pending pulls get their outcome, and an interrupted test fails.
 """
 
-from __future__ import annotations
-
 import logging
 from argparse import SUPPRESS
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ first bytes before it answers or refuses a silent client. A short test may end s
 is compared with a request that the node need not wait for.
 """
 
-from __future__ import annotations
-
 import pickle
 import sys
 from collections import Counter
@@ -120,7 +118,7 @@ def _run_workers(jobs: Sequence[WorkerJob], tallies: list[Tally], interrupted: E
         while True:
             try:
                 latest = pickle.load(processes[index].stdout)
-            except (EOFError, pickle.UnpicklingError):  # a killed worker may leave half a tally
+            except EOFError, pickle.UnpicklingError:  # a killed worker may leave half a tally
                 return int(processes[index].wait())
             latest.seconds = tallies[index].seconds | latest.seconds  # a worker forgets past seconds
             tallies[index] = latest

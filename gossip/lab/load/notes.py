@@ -4,8 +4,6 @@ A note blames the node only on evidence, and names the cause if the load tester 
 prints these notes: a single test, a ramp and a comparison.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from gossip.core.text import format_significant
@@ -27,7 +25,7 @@ def find_notes(summary: LoadSummary) -> dict[str, str]:
     return {cause: note for cause, (applies, note) in notes.items() if applies}
 
 
-_Candidates = dict[str, tuple[object, str]]  # by cause: whether the note applies, and its text
+type _Candidates = dict[str, tuple[object, str]]  # by cause: whether the note applies, and its text
 
 
 def _about_generator(summary: LoadSummary) -> _Candidates:

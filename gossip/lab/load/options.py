@@ -1,7 +1,5 @@
 """Parse and validate the command line of `gossipd.py load`."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

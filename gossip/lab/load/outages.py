@@ -1,7 +1,5 @@
 """Measure for how long every pull failed, as it does while a node restarts. No I/O."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 

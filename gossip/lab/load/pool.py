@@ -1,7 +1,5 @@
 """The greenlets of a worker's pulling clients, which can start together or one by one on demand."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 import gevent

@@ -3,8 +3,6 @@
 The parent process derives the line from the tallies that the workers send anyway, so it costs them nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import ceil
 from typing import Final

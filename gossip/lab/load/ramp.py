@@ -4,8 +4,6 @@ The rate grows geometrically until a step is not sustained, and is then bisected
 node answers nearly all pulls on time, and meets the `--expect` limits on latency, CPU time and failures.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace

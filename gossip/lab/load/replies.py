@@ -1,7 +1,5 @@
 """Validate a node's replies to the load tester, and derive the next anti-entropy request from them."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 
 from gossip.core.membership.table import bucket_of, hash_line

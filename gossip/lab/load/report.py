@@ -3,8 +3,6 @@
 The JSON keys are a released interface.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from math import ceil
 from typing import Any, Final, NamedTuple

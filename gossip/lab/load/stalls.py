@@ -7,8 +7,6 @@ uncounted pulls, the canaries, because pending pulls may hang for reasons of the
 for one pull in fifty answers a canary at once, and a node that pauses does not.
 """
 
-from __future__ import annotations
-
 from copy import copy
 from time import monotonic
 from typing import Final

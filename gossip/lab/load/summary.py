@@ -1,7 +1,5 @@
 """The options and results of a load test, and what the results are evidence of. No I/O."""
 
-from __future__ import annotations
-
 import operator
 from collections import Counter
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """The counters that the load tester's clients fill in, and the names under which errors are counted."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import Literal
@@ -19,7 +17,7 @@ TIMEOUT_REASONS = ("timeout", "quiet", UNANSWERED)  # "quiet" is a reply that st
 LOCAL_REASONS = ("no_descriptors", "no_local_port", "no_memory")  # the client's own host is at fault
 _SECOND_BITS = 5  # latencies accurate to 3 %, because a long test keeps a histogram for every second
 
-NodeActivity = Literal["unknown", "asleep", "running", "waiting"]  # "waiting" is for a core
+type NodeActivity = Literal["unknown", "asleep", "running", "waiting"]  # "waiting" is for a core
 
 
 @dataclass(slots=True)

@@ -1,7 +1,5 @@
 """The node under test: find the process of a running node, or spawn a node with synthetic members."""
 
-from __future__ import annotations
-
 import os
 import random
 import subprocess

@@ -1,7 +1,5 @@
 """The load tester's TLS: a node's own credentials and handshake."""
 
-from __future__ import annotations
-
 from time import monotonic
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Read the CPU time, memory and scheduling delay of a process, and a counter of TCP. Linux only."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path
@@ -26,7 +24,7 @@ def read_usage(pid: int | None) -> ProcessUsage | None:
         return ProcessUsage(
             read_cpu_s(pid or 0), pages * os.sysconf("SC_PAGE_SIZE"), read_run_queue_wait_s(pid)
         )
-    except (OSError, IndexError, ValueError):
+    except OSError, IndexError, ValueError:
         return None
 
 

@@ -4,8 +4,6 @@ The worker reads one pickled WorkerJob from standard input, and writes its pickl
 periodically and at the end. EOF on standard input stops it early, so a worker never outlives its parent.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import pickle

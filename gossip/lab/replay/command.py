@@ -3,8 +3,6 @@
 Of a long log, the page gets the latest events before `--until`, and the state at their start.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 
@@ -70,7 +68,7 @@ def _parse_until(text: str) -> str:
     """Return the value of `--until` as a log timestamp, or "" if it is empty. Raises ConfigError."""
     try:
         return normalize_timestamp(text.strip()) if text else ""
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise ConfigError(
             f"--until {abbreviate(text)}: expected a time in UTC, such as 2026-12-18T16:50"
         ) from None

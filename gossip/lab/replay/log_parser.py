@@ -4,8 +4,6 @@ Events may be mixed with other programs' lines, prefixed (journalctl, Docker), n
 JSON, quoted as CSV, or pretty-printed. Every event is checked against the field types that the page expects.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime

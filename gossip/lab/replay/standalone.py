@@ -4,8 +4,6 @@ Scripts, styles, icons and data are inlined, so the file needs no server and no 
 regular expressions, and supports only one-line `import {...} from "./name.js";` and exported declarations.
 """
 
-from __future__ import annotations
-
 import argparse
 import gzip
 import os

@@ -1,16 +1,12 @@
 """Virtual time: the simulator's event queue, and the imperfect clocks of the nodes."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Generator
 from itertools import count
-from typing import TypeVar
 
 from gossip.core.effects import Instant
 
 EPOCH = 1_700_000_000.0  # Unix seconds at virtual time 0
-T = TypeVar("T")
 
 
 class Scheduler:
@@ -27,7 +23,7 @@ class Scheduler:
         heapq.heappush(self._heap, (max(when, self.now), number, callback))
         return number
 
-    def spawn(self, steps: Generator[float, None, T], done: Callable[[T], None]) -> None:
+    def spawn[T](self, steps: Generator[float, None, T], done: Callable[[T], None]) -> None:
         """Run a coroutine, which yields each virtual time to resume at, and pass its result to `done`."""
         try:
             until = next(steps)

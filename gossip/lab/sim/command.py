@@ -4,8 +4,6 @@ The exit status is 0 on success, 1 if an invariant was violated or a student's n
 arguments, settings or scenarios. A violation is printed with the command that reproduces it.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import shlex

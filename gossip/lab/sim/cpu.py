@@ -9,8 +9,6 @@ A quota works as in a Linux cgroup: the node runs at full speed until it has use
 100 ms, and then not at all until the next period.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Inject a scenario's faults into a running world, and end them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from random import Random

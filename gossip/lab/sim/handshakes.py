@@ -13,8 +13,6 @@ shed. The server pays for accepting every connection, including those that it sh
 it pays less for a client that has given up before then.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -30,7 +28,7 @@ _FIRST_SYN_RETRY_S = 1.0
 _ADMITTED_AT_ONCE = 4
 _ADMISSION_WAIT_SHARE = 1 / 6  # of `tls.handshake_timeout_s`
 
-ConnectCallback = Callable[[RequestFailure | None], None]
+type ConnectCallback = Callable[[RequestFailure | None], None]
 
 
 @dataclass(slots=True, eq=False)

@@ -8,8 +8,6 @@ The checker sees all nodes, so it can compare their tables with the ground truth
 - No node sends more requests than its settings allow.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from gossip.core import events as ev

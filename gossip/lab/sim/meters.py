@@ -1,7 +1,5 @@
 """Measure a run: dissemination latency, failure detection latency, and false accusations of honest nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """The simulated network: links with latency, loss, partitions and bandwidth limits, and pulls across them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Generator, Iterator
 from itertools import chain
 from random import Random
@@ -17,7 +15,7 @@ from gossip.lab.sim.scenario import Links
 _CRC_RANGE = 2**32
 FIRST_RETRANSMISSION_S = 0.2  # the least that Linux waits, in addition to a round trip
 
-LinkFilter = Callable[[Address, Address], bool]  # (client, peer) -> whether the connection is blocked
+type LinkFilter = Callable[[Address, Address], bool]  # (client, peer) -> whether the connection is blocked
 
 
 def isolate(side: Container[Address], *, one_way: bool = False) -> LinkFilter:
@@ -110,8 +108,8 @@ class SimNetwork:
 
 _SEGMENT = 1448  # bytes in one packet of a clogged link
 _STEP_S = 100e-6  # about a real listener's time per step, so that a reply without waits times out too
-PullOutcome = RawReply | RequestFailure
-PullCallback = Callable[[PullOutcome], None]
+type PullOutcome = RawReply | RequestFailure
+type PullCallback = Callable[[PullOutcome], None]
 
 
 def run_pull(

@@ -1,7 +1,5 @@
 """The participants of a simulation: `SimNode` runs the real core, and `Endpoint` is any reachable node."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 

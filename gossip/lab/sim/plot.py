@@ -4,8 +4,6 @@ The theoretical models assume a large cluster without loss or liars. With stream
 graph. Without streams, each node pulls from one random peer per round.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from importlib import import_module
@@ -18,7 +16,7 @@ from gossip.core.text import describe_error
 from gossip.lab.sim.results import RunSummary
 from gossip.lab.sim.scenario import Links, Scenario
 
-Curve = list[tuple[float, float]]  # (seconds, informed share of the nodes)
+type Curve = list[tuple[float, float]]  # (seconds, informed share of the nodes)
 _STEPS = 50  # per round, or per maximum link delay
 _STEPS_MAX = 10_000
 _KNOWN = 0.9999  # a curve ends at this share

@@ -4,8 +4,6 @@ To make the recording self-contained, each node's log begins with a `picture` li
 (see `gossip/features/web/static/state.js`). A `node_stopped` line marks a killed node.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -23,10 +21,9 @@ from gossip.lab.sim.world import SimulatedWorld
 from gossip.server.log.daemon_events import NodeStopped
 from gossip.server.log.logger import encode_line, format_timestamp
 
-LineWriter = Callable[[bytes], object]
-PictureRow = tuple[
-    str, int, int, str, str, Mapping[str, str]
-]  # address, state, timestamp, status, name, tags
+type LineWriter = Callable[[bytes], object]
+# Address, state, timestamp, status, name, tags.
+type PictureRow = tuple[str, int, int, str, str, Mapping[str, str]]
 
 
 class Recorder:

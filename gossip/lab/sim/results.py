@@ -1,7 +1,5 @@
 """The result of one run, and the summary of several runs of a scenario as JSON or text. No I/O."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Create the nodes of a scenario: their addresses, racks, clocks and settings, and which of them lie."""
 
-from __future__ import annotations
-
 from random import Random
 
 from msgspec.structs import replace

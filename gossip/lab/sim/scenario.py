@@ -5,8 +5,6 @@ end in `_s` or `_rounds`. Scenarios can be read from TOML files, whose keys are 
 module.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Any, Literal, cast

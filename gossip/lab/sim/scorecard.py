@@ -4,8 +4,6 @@ Each cell of the scorecard combines runs with different seeds. It is compared wi
 same seeds and no liars, so that any difference is due to the attack.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import math
@@ -35,7 +33,7 @@ LIAR_SHARES: Final = (0.05, 0.1, 0.2, 0.3, 0.5)
 TRUST_MODES: Final[tuple[TrustMode, ...]] = ("verify", "hearsay")
 # These take longest. They start first, so that no core idles at the end.
 _SLOW = ("endless", "flood", "sybil", "sybil_listening")
-CellKey = tuple[str, float, TrustMode]  # attack ("" for none), share of liars, trust
+type CellKey = tuple[str, float, TrustMode]  # attack ("" for none), share of liars, trust
 
 
 def main(argv: Sequence[str]) -> int:

@@ -5,8 +5,6 @@ live honest nodes must converge, unless the nodes trust hearsay and some of them
 that must be caught, those tables must also list no liar.
 """
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -25,7 +23,7 @@ from gossip.lab.sim.world import SimulatedWorld
 
 _AUDIT_EVERY = 16  # rounds between two checks of the same table
 _COLLECT_EVERY = 200_000  # objects
-ProgressCallback = Callable[[float], None]
+type ProgressCallback = Callable[[float], None]
 
 
 def run_scenario(

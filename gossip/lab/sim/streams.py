@@ -1,7 +1,5 @@
 """Simulated streams: opening, ordered delivery, retransmission, closing and heartbeats."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field

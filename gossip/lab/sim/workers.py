@@ -1,7 +1,5 @@
 """Run simulations in parallel, in local worker processes or on a Dask cluster."""
 
-from __future__ import annotations
-
 import argparse
 import os
 from concurrent.futures import Executor, ProcessPoolExecutor

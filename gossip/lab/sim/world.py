@@ -5,8 +5,6 @@ transport are simulated. All randomness derives from one seed, so a run is repro
 of random draws and of scheduled callbacks stays the same.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections import Counter
 from collections.abc import Callable, Container
@@ -37,8 +35,8 @@ from gossip.server.net.signatures import Ed25519
 
 _SAVE_EVERY_S = 1.0  # as the daemon's snapshot writer does
 _Args = TypeVarTuple("_Args")
-EventObserver = Callable[[SimNode, Event, float], None]
-NodeCallback = Callable[[SimNode], object]
+type EventObserver = Callable[[SimNode, Event, float], None]
+type NodeCallback = Callable[[SimNode], object]
 
 
 class SeededSignatures(Ed25519):

@@ -13,8 +13,6 @@ A Debian package may contain another release of gossipd, so its arguments, `REPO
 `REPLY_PREFIX` must stay compatible across releases.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import importlib.machinery

@@ -5,8 +5,6 @@ revoked one. So the burden of proof depends on whether the credential is older t
 docs/internals/DEPLOY-RULES.md has the table of cases.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Enum, auto
 from typing import Final, NamedTuple
@@ -27,7 +25,8 @@ _OVERRIDE: Final = (
     f"delete {layout.SECRET_FILE} and use --join"
 )
 
-Answers = Mapping[str, RawReply | RequestFailure]  # by the peer's address, or by a seed's unresolved name
+# By the peer's address, or by a seed's unresolved name.
+type Answers = Mapping[str, RawReply | RequestFailure]
 
 
 class Seeds(Enum):

@@ -8,8 +8,6 @@ No exception is raised asynchronously. The main thread never blocks for longer t
 delays the handler of a signal that reaches another thread, or that arrives just before a blocking call.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import shutil
@@ -23,7 +21,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from queue import Empty, Queue
 from threading import BoundedSemaphore, Event, Lock, current_thread, main_thread
-from typing import Final, TypeVar
+from typing import Final
 
 from gossip.common.util.terminal import keep_output_after_interrupt, print_lines, print_note
 from gossip.core.text import printable
@@ -41,8 +39,6 @@ WORKERS_MAX: Final = 32
 _CONNECTING_MAX: Final = 8  # sshd, as on a jump host, drops unauthenticated connections from the tenth on
 _CURSOR_UP_AND_CLEAR: Final = "\x1b[{}F\x1b[J"
 _CURSOR_UP_ONE: Final = "\x1b[F"  # cancels the newline after an empty redraw
-_SessionT = TypeVar("_SessionT", bound=SshSession)
-_Item = TypeVar("_Item")
 
 
 def print_or_discard(lines: Iterable[str]) -> None:
@@ -160,10 +156,10 @@ class Fleet:
         self.is_interactive = sys.stdin is not None and sys.stdin.isatty()
         self._may_prompt = self.is_interactive
 
-    def run_parallel(
+    def run_parallel[Item](
         self,
-        work: Callable[[_Item], object],
-        items: Sequence[_Item],
+        work: Callable[[Item], object],
+        items: Sequence[Item],
         on_signal: Callable[[int], object] | None = None,
         signals: Sequence[int] = (signal.SIGINT,),
     ) -> None:
@@ -226,7 +222,9 @@ class Fleet:
             slot.enter_context(self._connecting)
             yield slot.close
 
-    def open_session(self, name: str, start: Callable[[PromptHandler], _SessionT]) -> _SessionT:
+    def open_session[SessionT: SshSession](
+        self, name: str, start: Callable[[PromptHandler], SessionT]
+    ) -> SessionT:
         """Start a session whose prompts `name` labels, and which `abort` ends.
 
         Raises DeployError if already aborted.
@@ -303,7 +301,7 @@ class Fleet:
             try:
                 with _show_prompt(f"{name}: {last.strip()}", is_hidden=prompt.is_hidden):
                     return self._read_line(prompt)
-            except (EOFError, OSError, termios.error):  # Ctrl-D, or the terminal has closed
+            except EOFError, OSError, termios.error:  # Ctrl-D, or the terminal has closed
                 raise UnansweredPromptError(prompt.remedy) from None
 
     def _read_line(self, prompt: LoginPrompt) -> str:

@@ -3,8 +3,6 @@
 No warning quotes a value, which may hold a token.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

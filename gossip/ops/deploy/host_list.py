@@ -5,8 +5,6 @@ Each line has an ssh destination, optionally followed by the node's name, tags a
     root@10.0.0.7  web-7  role=web  "room=2nd floor"  log.level=debug  # a comment
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -4,8 +4,6 @@ Words are quoted as in a shell, but without backslash escapes. The exception is 
 TOML syntax: that is one word, and keeps its quotes and spaces.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple, get_origin

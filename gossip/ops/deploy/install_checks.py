@@ -3,8 +3,6 @@
 These are the node's own checks, but they run outside the unit: without its user, sandbox and variables.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Collection, Iterator
 from contextlib import chdir, contextmanager

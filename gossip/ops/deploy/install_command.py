@@ -4,8 +4,6 @@ Without hosts they act on this host, through `local_install`. With hosts they co
 parallel, upload gossipd where needed, and run the same subcommand there.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

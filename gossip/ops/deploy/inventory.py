@@ -1,7 +1,5 @@
 """The `gossipd inventory` subcommand, a dynamic inventory for Ansible."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence

@@ -6,8 +6,6 @@ on the host reveals that. So before `install` or a key rotation gives a host a c
 Each line has an address and the URI names of its binding. The last line for an address counts.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ This is the client of `job_runner`, which describes the protocol. The command's 
 lines. Prompts are looked for on the command's terminal alone, if it has one.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import time
@@ -37,7 +35,7 @@ _PARTIAL_LINE_S: Final = 1.0  # an unterminated line is shown after this time
 _PROMPT_CHARS_MAX: Final = 300
 _SECRET_PROMPT: Final = re.compile(r"(?i)pass(word|phrase|code)|\b(code|otp|pin)\b")
 _END_OF_FILE: Final = "\x04"
-TerminalMode = Literal["never", "for_sudo", "always"]
+type TerminalMode = Literal["never", "for_sudo", "always"]
 
 
 @dataclass(frozen=True)

@@ -15,8 +15,6 @@ memory, so a new relay can resume where a lost one ended. All messages are lines
 3. Meanwhile the client may send `{"input"}` for the terminal or `{"stop"}`. It ends with `{"collected"}`.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

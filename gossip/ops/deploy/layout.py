@@ -1,7 +1,5 @@
 """The paths and resources that make up an installed service. This module does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final, Literal, NamedTuple
 

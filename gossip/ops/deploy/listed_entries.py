@@ -6,8 +6,6 @@ which file has set each part of an entry, and only that file removes the part. W
 stays, with a note.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -4,8 +4,6 @@ Installation is declarative and idempotent: `layout` lists the desired resources
 changed, and the service is restarted only if a change requires it.
 """
 
-from __future__ import annotations
-
 import argparse
 import compileall
 import os

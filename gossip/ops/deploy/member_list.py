@@ -1,7 +1,5 @@
 """Fetch a complete member list from a node on this host or, over ssh, on another one."""
 
-from __future__ import annotations
-
 import os
 import socket
 import time

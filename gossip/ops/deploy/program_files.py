@@ -4,8 +4,6 @@ A copy is one directory for `sys.path`, with its fingerprint in `VERSION_FILE`. 
 environment if the target has the same Python ABI. Otherwise pip downloads wheels of the same versions.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

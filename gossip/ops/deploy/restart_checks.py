@@ -7,8 +7,6 @@ On a second run, the broken check would count as one that failed before, and the
 too. So the watched checks are recorded on the host until they pass, and such a host takes the first turn.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Mapping
 from contextlib import closing

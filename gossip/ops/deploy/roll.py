@@ -7,8 +7,6 @@ checks the group once more and reports every host.
 The whole deploy runs in worker threads. The main thread only serves prompts and signals.
 """
 
-from __future__ import annotations
-
 import argparse
 import resource
 import signal

@@ -1,7 +1,5 @@
 """A rolling deploy's connection to one node, which also holds the `RollLock` on that node."""
 
-from __future__ import annotations
-
 import getpass
 import json
 import os
@@ -47,7 +45,7 @@ class RollOwner(NamedTuple):
         """Return a new identity, named by user, host, pid and start time."""
         try:
             user = getpass.getuser()
-        except (KeyError, OSError):  # as in a container
+        except KeyError, OSError:  # as in a container
             user = str(os.getuid())
         since = time.strftime("%H:%M:%S UTC", time.gmtime())
         return cls(token_hex(8), f"{user[:32]}@{socket.gethostname()[:64]}, pid {os.getpid()}, since {since}")

@@ -9,8 +9,6 @@ A host that fails stays drained. The caller must have locked the node, so that a
 this roll's own or was left by a stopped one.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import signal
@@ -21,7 +19,7 @@ from dataclasses import replace
 from functools import partial
 from random import sample
 from threading import Event, Lock
-from typing import Final, TypeVar
+from typing import Final
 
 from gossip.common.control.members import TemplateMember, members_from_view
 from gossip.common.control.rows import ClusterView, MemberRow, read_view
@@ -49,7 +47,6 @@ _POLL_INTERVAL_S: Final = 0.5
 _RECHECK_S: Final = 1.0
 _SAMPLE_MAX: Final = 50  # members queried per poll to confirm that a drain has propagated
 _SHUTDOWN_STATUSES: Final = (128 + signal.SIGHUP, 128 + signal.SIGKILL, 128 + signal.SIGTERM)
-_Result = TypeVar("_Result")
 
 
 class _NotYetError(DeployError):
@@ -347,7 +344,7 @@ class HostUpdate:
                 session = self._fleet.open_session(self.member.name, start_session)
                 try:
                     return self.job.follow(session, on_login)
-                except (JobLostError, UnansweredPromptError):
+                except JobLostError, UnansweredPromptError:
                     raise
                 except DeployError as error:
                     if not self.job.may_have_started:
@@ -412,7 +409,7 @@ class HostUpdate:
 
     # Waiting.
 
-    def _wait_for(self, attempt: Callable[[], _Result], min_limit_s: float = 0.0) -> _Result:
+    def _wait_for[Result](self, attempt: Callable[[], Result], min_limit_s: float = 0.0) -> Result:
         """Call `attempt` until it raises neither _NotYetError nor UnavailableError, and return its result.
 
         The limit is `--health-timeout-s`, but at least `min_limit_s`, and at least `_HOST_DOWN_TIMEOUT_S`

@@ -6,8 +6,6 @@ only a file that nobody has read from is refused, and input for an interpreter t
 any other command, waiting data causes a warning, and a host fails if its command tries to read.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import re

@@ -1,7 +1,5 @@
 """The command line of `gossipd roll`."""
 
-from __future__ import annotations
-
 import argparse
 import shlex
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Which hosts a rolling deploy updates, in which order, and when it is safe to go on. No I/O."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

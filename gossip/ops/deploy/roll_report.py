@@ -1,7 +1,5 @@
 """What a rolling deploy prints about its hosts, as text and as JSON. No I/O."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

@@ -1,7 +1,5 @@
 """Follow the member list during a rolling deploy, and notice hosts that fail after their update."""
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence

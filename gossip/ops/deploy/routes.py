@@ -6,8 +6,6 @@ would connect to the member's own IP. A private IP proves nothing behind an unre
 route is tested with a login.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

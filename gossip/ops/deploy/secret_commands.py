@@ -4,8 +4,6 @@
 `secret_rotation`). `pass` issues a node certificate from the secret.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import sys
@@ -148,7 +146,7 @@ def _parse_host(text: str) -> str:
         (address,) = validate_setting("node.join", [text])
         host = split_host_port(address)[0].strip("[]")
         return host if ":" in host else to_ascii_hostname(host)
-    except (ConfigError, ValueError):
+    except ConfigError, ValueError:
         raise ConfigError(f"{abbreviate(text)}: expected an IP or a name, such as 10.0.0.7") from None
 
 

@@ -5,8 +5,6 @@ untrusted input: a new pass names only addresses that the operator has approved,
 pass or on the command line. The same holds for its binding (see `issued_bindings`).
 """
 
-from __future__ import annotations
-
 import shlex
 import socket
 from collections.abc import Iterable, Sequence

@@ -15,8 +15,6 @@ comment, as after `gossipd pass`, a node drops the old secret as soon as it sees
 in the new pass are those of the old one, which is verified first (see `secret_passes`).
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Callable, Sequence
@@ -247,7 +245,7 @@ class SecretRotation:
         self._hosts = [_RotationHost(spec.destination) for spec in hosts]
         try:
             blocker = self._advance(without)
-        except (KeyboardInterrupt, ConfigError):
+        except KeyboardInterrupt, ConfigError:
             if self._is_in_progress:
                 keep_output_after_interrupt()
                 print_lines([f"{_HALF_DONE}. Run the same command to resume."])

@@ -4,8 +4,6 @@ tomlkit edits the file, which preserves comments and order. The result is parsed
 it, to verify that exactly the intended values changed.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os
@@ -351,7 +349,7 @@ def set_toml_values(text: str, values: Mapping[str, object]) -> str:
             try:
                 document = tomlkit.parse(text)
                 document.setdefault(section, tomlkit.table())[name] = plain
-            except (TOMLKitError, ValueError, RecursionError):
+            except TOMLKitError, ValueError, RecursionError:
                 raise UnreadableError(problem) from None
             text = tomlkit.dumps(document)
     if _try_parse(text) != wanted:

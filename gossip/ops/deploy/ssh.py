@@ -6,8 +6,6 @@ unterminated line followed by silence as a prompt, and passes the prompt to a `P
 `ssh` writes there: the remote program's input and output are pipes.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import pty
@@ -123,7 +121,7 @@ class UnansweredPromptError(DeployError):
     """A prompt could not be answered: there is no terminal, the user gave up, or the session has ended."""
 
 
-PromptHandler = Callable[[LoginPrompt, Sequence[str]], str]  # also receives the rejected answers
+type PromptHandler = Callable[[LoginPrompt, Sequence[str]], str]  # also receives the rejected answers
 
 
 class SshSession:
@@ -249,7 +247,7 @@ class SshSession:
         try:
             self._ssh.stdin.write(data)
             self._ssh.stdin.flush()
-        except (BrokenPipeError, ValueError):  # ValueError: the pipe is closed
+        except BrokenPipeError, ValueError:  # ValueError: the pipe is closed
             return False
         return True
 

@@ -1,7 +1,5 @@
 """Control the local systemd service, wait for its node to become ready, and guard changes of its secret."""
 
-from __future__ import annotations
-
 import glob
 import os
 import random
@@ -67,11 +65,11 @@ def read_service_environment(target: InstallTarget, *, may_reload: bool) -> dict
         # own, such as CREDENTIALS_DIRECTORY, are missing from the probe.
         has_wrapper = _has_wrapper()
         extra = {name: text for name, text in running.items() if has_wrapper or name.endswith("_DIRECTORY")}
-    except (DeployError, ValueError):
+    except DeployError, ValueError:
         return None
     try:
         return extra | _probe_environment()
-    except (DeployError, OSError):
+    except DeployError, OSError:
         return running
 
 
@@ -80,7 +78,7 @@ def read_restart_environment(pid: int) -> dict[str, str] | None:
     try:
         if not _is_service(pid) or _has_wrapper():
             return None
-    except (DeployError, OSError):
+    except DeployError, OSError:
         return None
     environment = read_service_environment(InstallTarget("/"), may_reload=False)
     # If the probe fails, as without root, these are only the variables of the last start.
@@ -91,7 +89,7 @@ def find_missing_environment_files(pid: int) -> list[str]:
     """Return each required `EnvironmentFile` that is missing, if the node `pid` is the system service."""
     try:
         files = _list_environment_files() if _is_service(pid) else []
-    except (DeployError, OSError):
+    except DeployError, OSError:
         return []
     return [path for path in files if not path.startswith("-") and _is_missing(path)]
 

@@ -1,7 +1,5 @@
 """Inspect, create and remove the files and users of an installation, on this host or in a directory tree."""
 
-from __future__ import annotations
-
 import compileall
 import errno
 import grp

@@ -1,7 +1,5 @@
 """The part of `doctor` that tests a host's health checks and the receivers of its alerts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from urllib.parse import urlsplit
 

@@ -1,7 +1,5 @@
 """The part of `doctor` that connects to a planned node's log collectors, without sending an event."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from typing import Final, assert_never

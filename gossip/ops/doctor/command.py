@@ -5,8 +5,6 @@ active tests: it contacts the seeds in `node.join` and a few members, as any nod
 and limits. Replies are used only for the report; the doctor changes nothing.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import resource

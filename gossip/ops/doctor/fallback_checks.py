@@ -1,7 +1,5 @@
 """The part of `doctor` that lets a running node try its fallback checks on healthy instances."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any

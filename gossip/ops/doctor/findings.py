@@ -1,7 +1,5 @@
 """The results that `doctor` reports."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, Literal, NamedTuple
 
@@ -10,7 +8,7 @@ from gossip.server.problems.listing import TOPICS
 from gossip.server.problems.own_problems import OTHER_HOSTS
 from gossip.server.problems.shortlist import describe_omitted, split_older_losses
 
-Severity = Literal["ok", "note", "fail"]
+type Severity = Literal["ok", "note", "fail"]
 _FIX_EVEN_AS_WARNING: Final = ("check_failing", "certificate_expiring", "adversary")
 _TOPICS_BY_REASON: Final = {"cluster_mismatch": "cluster", "not_allowed": "allow"}
 

@@ -1,7 +1,5 @@
 """The part of `doctor` that compares the size of Linux's neighbour (ARP) tables with the cluster's."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Let `doctor` connect through the proxy of the running node, which the operator's shell may not name."""
 
-from __future__ import annotations
-
 import os
 from typing import Final
 

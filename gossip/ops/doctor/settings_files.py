@@ -3,8 +3,6 @@
 The node judges, because the doctor may lack its options, its environment variables and its rights.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path

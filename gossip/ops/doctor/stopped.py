@@ -4,8 +4,6 @@ A node removes its control socket when it stops gracefully, so a socket that ref
 that was killed or has crashed. systemd removes the service's socket in any case, so there the unit counts.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import closing, suppress

@@ -9,8 +9,6 @@ Exit status: 0 after Ctrl-C, SIGTERM or a successful `--once`; 1 if `--once` cou
 file, or run the command; 2 for a usage error, or a template error with `--once`; 3 if `--once` found no node.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

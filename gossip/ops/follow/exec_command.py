@@ -8,8 +8,6 @@ every retry, and the application would never be up. The limit is therefore only 
 doubles whenever it strikes. Long before that, the marker says that the command is still running.
 """
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 from collections.abc import Callable, Sequence

@@ -7,8 +7,6 @@ marker, as left by a crash or a full disk, means that the command must run.
 Each line begins with `# `, because some programs read every file in their configuration directory.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from enum import Enum, auto

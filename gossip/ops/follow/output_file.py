@@ -1,7 +1,5 @@
 """Write the files of `follow`, so that their readers never see half of a version."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -1,7 +1,5 @@
 """Tell the node whether the output of `follow` is in effect, for a `follow:FILE` health check."""
 
-from __future__ import annotations
-
 import os
 from math import inf
 from pathlib import Path

@@ -8,8 +8,6 @@ The filters' parameters and the attributes of `UsableMembers` are visible to use
 renamed.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

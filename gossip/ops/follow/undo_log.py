@@ -7,8 +7,6 @@ the marker, each line is a comment, because Apache may include the whole directo
 back only if the digest matches, so it keeps a repair that was made by hand.
 """
 
-from __future__ import annotations
-
 import os
 from base64 import decodebytes, encodebytes
 from collections.abc import Iterator

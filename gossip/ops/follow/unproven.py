@@ -5,8 +5,6 @@ to a file that was edited by hand. Followers with the same command in one direct
 validation that passes proves all their files, and a proven file is never removed.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Iterable, Sequence

@@ -5,8 +5,6 @@ Therefore a first version stays if the command fails without it too. Such an unp
 again until it passes, or turns out to be the only fault.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Sequence

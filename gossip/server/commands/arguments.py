@@ -1,7 +1,5 @@
 """Parsers for command arguments: addresses, references to nodes, and tags. All raise UsageError."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 

@@ -4,8 +4,6 @@ The keys are a released interface and never change their meaning. Keys that end 
 seconds, a `timestamp` is in Unix seconds, and unknown values are null.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 from typing import Any
@@ -17,7 +15,7 @@ from gossip.core.views.models import MemberView, NodeStatus, round_seconds
 from gossip.core.wire.entry import Entry
 from gossip.server.commands.as_text import DATA, StyledLine
 
-JsonObject = dict[str, Any]
+type JsonObject = dict[str, Any]
 
 
 def encode_line(value: JsonObject | Sequence[JsonObject]) -> StyledLine:

@@ -4,8 +4,6 @@ Names, tags and reasons come from other nodes and are escaped here, so that no l
 character.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from heapq import nsmallest
 from itertools import zip_longest

@@ -4,8 +4,6 @@ Changes that must survive a restart are saved before the command returns. If sav
 takes effect and the result carries a warning.
 """
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from time import time

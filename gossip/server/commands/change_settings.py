@@ -1,7 +1,5 @@
 """The commands `set` and `reload`, which show, change and reload the settings of a running node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace

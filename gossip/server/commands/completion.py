@@ -3,8 +3,6 @@
 A completer returns all its suggestions. `line_completion` filters them by the word being typed.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 
@@ -37,7 +35,7 @@ class Suggestion(Struct, frozen=True):
 
 
 # A completer receives the node and the arguments before the one being completed.
-ArgumentCompleter = Callable[[NodeApi, Sequence[str]], Iterable[Suggestion]]
+type ArgumentCompleter = Callable[[NodeApi, Sequence[str]], Iterable[Suggestion]]
 
 
 def complete_join_target(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:

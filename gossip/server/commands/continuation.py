@@ -7,8 +7,6 @@ Unlike in a Unix shell, the backslash separates words, and the next line must ad
 line in pasted text, or a script that was cut off, would send an event without its `--tag` to every host.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Final
 

@@ -4,8 +4,6 @@ The provenance log, shown by `explain --records`, lists what the local node rece
 which peer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from time import localtime, strftime
 

@@ -1,7 +1,5 @@
 """Help with a half-typed command line: Tab completion, and a hint at the arguments that may follow."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 

@@ -1,7 +1,5 @@
 """The commands `event` and `ask`, which send user events and queries to the members."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """Notices: the one-line messages about cluster events that the shell prints above its prompt."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from gossip.common.presentation import member_text

@@ -1,7 +1,5 @@
 """Lookups on a running node: the overview that `watch` displays, a member's view, the node's own name."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import msgspec

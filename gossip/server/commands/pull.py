@@ -4,8 +4,6 @@
 members' views of the cluster. Neither merges what it reads or blacklists a peer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from gossip.common.presentation.phrases import escape_text

@@ -1,7 +1,5 @@
 """Text formatting for the responses to a query, shared by `ask` and `retire`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from gossip.common.presentation.phrases import escape_text

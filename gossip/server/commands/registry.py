@@ -6,8 +6,6 @@ list of arguments, and each option as a keyword argument of the same name. It re
 raises `CommandError`, and never prints. Help and completion are derived from the registration.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from itertools import takewhile
 from typing import Any, Literal, NamedTuple
@@ -35,7 +33,7 @@ from gossip.server.commands.tokens import (
 )
 
 LINE_MAX = 4096  # characters; only list-valued settings need long lines
-CommandLine = str | Sequence[str]  # a line, or its words already split, which may contain spaces
+type CommandLine = str | Sequence[str]  # a line, or its words already split, which may contain spaces
 STATE_RULE = "the state is one digit, 0 to 9"
 DETACH_COMMANDS = ("quit", "exit", "q", "detach")  # these leave an attached shell without stopping the node
 
@@ -88,7 +86,7 @@ class CommandOption(Struct, frozen=True):
         return f"--{self.name} {self.metavar}" if self.metavar else f"--{self.name}"
 
 
-CommandHandler = Callable[..., CommandResult]
+type CommandHandler = Callable[..., CommandResult]
 
 READ_ONLY = "show"
 CHANGE = "change"

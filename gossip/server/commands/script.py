@@ -6,8 +6,6 @@ reader therefore looks ahead, but only at input that has arrived, because the wr
 command's output.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator
 from enum import Enum, auto

@@ -8,8 +8,6 @@ be a check that passes on other hosts, a host that has not joined, or the user's
 rules below choose by the harm of a wrong guess. The web UI repeats them in `selector.js`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterable, Sequence, Set
 from typing import Final, get_args

@@ -3,8 +3,6 @@
 A word counts only if it fits the cluster, so `drain ticket=42` is just a reason.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, Protocol
 

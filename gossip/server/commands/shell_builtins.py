@@ -1,7 +1,5 @@
 """The commands of the shell itself: `help`, `quit`, `stop`, `leave`, `clear` and `detach`."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The output of `status`: what an operator asks first about a node, and then the node's problems."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 

@@ -4,8 +4,6 @@ Such a line acts on other hosts than the user means. The prompt refuses it. The 
 whose reason begins with a selection, because a script may well mean the words as text.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Sequence
 
@@ -37,7 +35,7 @@ def explain_stray_selection(line: str, fetch_hosts: Callable[[], Sequence[Member
         return []
     if "tag" not in spec.options_by_name:
         return _explain_tags_in_reason(spec, args, doubtful, fetch_hosts())
-    options = []
+    options: list[str] = []
     for name, values in given.items():
         for value in values if isinstance(values, tuple) else [values]:
             options += [f"--{name}"] if value is True else [f"--{name}", value]

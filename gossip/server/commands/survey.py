@@ -3,8 +3,6 @@
 Every node, Pygossip included, serves its table to any client, so the survey needs no protocol support.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from random import sample
 

@@ -6,8 +6,6 @@ A word, or the part after its `=`, may be quoted. Other quotes stay in the word,
 enclose, as in `["a | b"]`. A quote that follows a letter, or is never closed, is an ordinary character.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Select and format events for `trace` and for programs that follow a node's events."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from time import localtime, strftime

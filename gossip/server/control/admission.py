@@ -7,8 +7,6 @@ The library waits for the greeting, and so it receives the refusal in place of t
 Read-only clients have slots of their own, so that they cannot lock the node's user out.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 from time import monotonic

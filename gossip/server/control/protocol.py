@@ -4,8 +4,6 @@ A client's message names its type in `do` and has an `id`, which the response re
 names its type in `is`. Tags and field names are a released interface, specified in docs/CONTROL.md.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 from gossip.core.text import replace_surrogates

@@ -4,8 +4,6 @@ After a node restarts, hundreds of attached workers ask for the member list at t
 buffering it for each of them would take time and memory in proportion to workers times members.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from gevent.lock import Semaphore

@@ -6,8 +6,6 @@ timers, sends requests, and opens or closes streams. The outcome of each effect 
 The core's handlers do no I/O, so they need no locks.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

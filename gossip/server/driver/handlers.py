@@ -1,14 +1,12 @@
 """Helpers for calling the core's handlers."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 
 from gossip.core.effects import Instant, Output
 from gossip.core.events import ClientRefused
 
-Execute = Callable[[Output], Output]  # `Driver.execute`
+type Execute = Callable[[Output], Output]  # `Driver.execute`
 
 
 def now() -> Instant:

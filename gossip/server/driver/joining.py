@@ -1,7 +1,5 @@
 """Resolve the seeds in `node.join`, and pass their addresses to the core."""
 
-from __future__ import annotations
-
 import gevent
 from gevent import Greenlet
 

@@ -1,7 +1,5 @@
 """Listen for peers at the node's address, and at any adversarial aliases."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Fan a user's query out to members, and serve the queries of other members."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -28,7 +26,7 @@ PENDING_QUERIES_MAX = 1024  # from other members, waiting for a hook or a progra
 _CONCURRENT_QUERIES_MAX = 256
 
 # Takes a query's sender, name and text, and whether the sender has the cluster secret. Raises QueryError.
-AnswerQuery = Callable[[Address, str, str, bool], bytes]
+type AnswerQuery = Callable[[Address, str, str, bool], bytes]
 
 
 class Queries:

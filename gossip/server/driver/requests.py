@@ -1,7 +1,5 @@
 """Send the core's requests, and those of the commands `join` and `pull`."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

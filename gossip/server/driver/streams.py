@@ -1,7 +1,5 @@
 """Open, accept and close streams, and pass their lines to the core."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from itertools import count

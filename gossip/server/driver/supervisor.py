@@ -4,8 +4,6 @@ gevent's hub sees the exception of every greenlet and callback, even if another 
 Each counts as a crash, so a greenlet must return an expected error instead of raising it.
 """
 
-from __future__ import annotations
-
 import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Make a node's outbound connections, with its source IP, TLS policy and limits."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from gevent.socket import create_connection

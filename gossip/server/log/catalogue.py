@@ -1,7 +1,5 @@
 """The catalogue of all event classes, keyed by their names in the log."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from operator import attrgetter
 from typing import Final, NamedTuple

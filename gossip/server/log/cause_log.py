@@ -1,32 +1,28 @@
 """Log the changing cause of a lasting failure, without a line for every attempt."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from time import monotonic
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import gevent
 
 from gossip.core.cause_limit import CauseLimit
 from gossip.core.events import Event
 
-_Failure = TypeVar("_Failure", bound=Event)
 
-
-class CauseLog(Generic[_Failure]):
+class CauseLog[Failure: Event]:
     """Passes a failure to `emit`, which must not block, if it differs from the one passed before.
 
     A change that exceeds the `CauseLimit` is delayed, so the log always ends with the latest cause.
     """
 
-    def __init__(self, emit: Callable[[_Failure], None]) -> None:
+    def __init__(self, emit: Callable[[Failure], None]) -> None:
         self._emit = emit
         self._limit = CauseLimit()
-        self._logged: _Failure | None = None
+        self._logged: Failure | None = None
         self._timer: Any = None
 
-    def report(self, failure: _Failure) -> None:
+    def report(self, failure: Failure) -> None:
         """Handle the latest failed attempt."""
         self._cancel_timer()
         if failure == self._logged:

@@ -4,8 +4,6 @@ The text has 120 columns, and is printable ASCII apart from its own colours. Onl
 at the margin, so text from a peer can neither control the terminal nor pass for another event.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import textwrap

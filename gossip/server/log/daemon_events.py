@@ -5,8 +5,6 @@ a node do not show them. Their docstrings are user documentation, printed by `go
 event, describe each new field name in `event_docs.py` and run `make docs`.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import field

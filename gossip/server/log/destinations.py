@@ -1,7 +1,5 @@
 """The blocking destinations of a LogWriter: their protocol, and file descriptors. See also `log_file.py`."""
 
-from __future__ import annotations
-
 import os
 import select
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ Modules and fields are described here, by their log names: a field name has the 
 unless `_EVENT_FIELD_DOCS` overrides it. An event's own description is the docstring of its class.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import StrEnum
 from types import NoneType, UnionType

@@ -4,8 +4,6 @@ Event names are released, and few people would guess them. `gossipd events WORD`
 docs/EVENTS.md both come from `TOPICS`.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Notice that a background write hangs, without giving the write up."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -3,15 +3,13 @@
 Every event is rendered as JSON first, because all destinations share that line.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 
 from gossip.common.util.journal import PRIORITY_PREFIXES, is_journal
 from gossip.server.log.ship.event_header import parse_event_header
 
-LineFormat = Callable[[bytes], bytes]  # the result may have several lines, or be empty to omit the event
+type LineFormat = Callable[[bytes], bytes]  # the result may have several lines, or be empty to omit the event
 
 
 def keep_json(line: bytes) -> bytes:

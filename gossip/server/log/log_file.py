@@ -1,7 +1,5 @@
 """A log file as the destination of a LogWriter, with optional rotation."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

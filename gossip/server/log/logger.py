@@ -16,8 +16,6 @@ Insert the processor before the renderer, which comes last, and add the key to t
 - An event that no destination wants costs one dictionary lookup and uses no line number.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time
@@ -44,7 +42,7 @@ from gossip.server.log.repeats import RepeatLimiter
 from gossip.server.log.sink_levels import VERBOSE_MARK
 from gossip.server.log.writer import LineSink
 
-CallLater = Callable[[float, Callable[[], None]], Any]  # returns a timer with a `stop` method
+type CallLater = Callable[[float, Callable[[], None]], Any]  # returns a timer with a `stop` method
 
 _EVENT_KEY = "_event"  # holds the Event object until `add_fields`; no static field can have this name
 

@@ -4,8 +4,6 @@ A sink that fails at a stop cannot be told of its loss, and standard error is of
 on the same full disk. So the start allocates the file, and the stop only overwrites it in place.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from contextlib import suppress

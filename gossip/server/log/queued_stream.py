@@ -4,8 +4,6 @@ A write to a stopped terminal or a full pipe blocks the whole process, and the o
 node dead. These streams queue each write for a LogWriter's thread instead. A full queue drops writes.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import sys

@@ -11,8 +11,6 @@ Two limits apply to each subject:
 Nothing disappears without a count: the latest suppressed event is written with the number that it stands for.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from math import inf
@@ -26,7 +24,7 @@ from gossip.server.log.catalogue import EventSpec
 _CAPACITY_BURSTS: Final = 20
 _REFILL_BURSTS: Final = 2  # per window; more than the repeats of a window and their summary need
 
-WriteEvent = Callable[[EventSpec, Event, int | None], None]  # the last argument is `repeated`
+type WriteEvent = Callable[[EventSpec, Event, int | None], None]  # the last argument is `repeated`
 
 
 class _Subject(msgspec.Struct):

@@ -11,8 +11,6 @@ the node continues with `PATH.gossipd.1`. In one shared series, the node would p
 the only number that logrotate deletes, and they would pile up.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

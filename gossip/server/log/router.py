@@ -7,8 +7,6 @@ A start and a reload take the same three steps:
 3. `settle` closes the destinations without a route, and starts the new shippers.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import sys
@@ -422,5 +420,5 @@ def _is_on_terminal(sink: Sink) -> bool:
     try:
         path = os.path.expanduser(sink.target)
         return call_disk(path, partial(os.path.samefile, path, sys.stdout.fileno()))
-    except (OSError, ValueError):  # no such file yet
+    except OSError, ValueError:  # no such file yet
         return False

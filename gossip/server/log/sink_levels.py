@@ -5,8 +5,6 @@ omitted starts with `VERBOSE_MARK`, so that the other destinations can skip it. 
 because the levels may change before the line is shipped. A marked line is still valid JSON.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

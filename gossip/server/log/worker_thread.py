@@ -1,11 +1,9 @@
 """A dedicated native thread on which greenlets run blocking calls, such as disk I/O."""
 
-from __future__ import annotations
-
 import signal
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from gevent import get_hub
 from gevent.hub import Waiter
@@ -14,7 +12,6 @@ from gevent.monkey import get_original
 if TYPE_CHECKING:
     from queue import SimpleQueue
 
-T = TypeVar("T")
 # The patched versions of both work only between the greenlets of one thread.
 _NativeQueue: type[SimpleQueue[Any]] = get_original("queue", "SimpleQueue")
 _start_native_thread: Callable[..., int] = get_original("_thread", "start_new_thread")
@@ -33,7 +30,7 @@ class WorkerThread:
         self._has_results = get_hub().loop.async_()
         _start_native_thread(self._run, ())
 
-    def call(self, function: Callable[[], T]) -> T:
+    def call[T](self, function: Callable[[], T]) -> T:
         """Run `function` in the thread; return its result or raise its error. Blocks only this greenlet."""
         waiter = Waiter()
         if not self._pending:

@@ -8,8 +8,6 @@
   exits while the reader is stalled. A partial line left by an earlier process is terminated first.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from contextlib import nullcontext

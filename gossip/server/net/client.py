@@ -4,8 +4,6 @@ Replies are not interpreted here. If the node has a `TlsPolicy`, the policy list
 plain text), and the client falls back to the next one when the peer does not speak the previous one.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from contextlib import suppress

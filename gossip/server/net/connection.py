@@ -1,7 +1,5 @@
 """The socket operations that plaintext and TLS connections have in common."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 

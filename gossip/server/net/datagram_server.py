@@ -5,8 +5,6 @@ queried a floating IP would then get the reply from the host's primary IP, and d
 receives each request's destination as ancillary data ("packet info"), and passes it back as the source.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
@@ -26,7 +24,7 @@ _IPV4_INFO: Final = struct.Struct("I4s4s")  # in_pktinfo: interface, source to u
 _IPV6_INFO: Final = struct.Struct("16sI")  # in6_pktinfo: address, interface
 _LINK_LOCAL: Final = IPv6Network("fe80::/10")
 
-_Ancillary = tuple[int, int, bytes]  # level, type and data
+type _Ancillary = tuple[int, int, bytes]  # level, type and data
 
 
 class ReplyingDatagramServer(DatagramServer):  # type: ignore[misc]

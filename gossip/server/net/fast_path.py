@@ -6,8 +6,6 @@ with 250 members, 54 µs instead of 116 µs, on a busy host where a minimal C se
 client goes to `Listener.handle`.
 """
 
-from __future__ import annotations
-
 import select
 from collections import Counter
 from time import monotonic

@@ -4,8 +4,6 @@ Data that arrives after a full close makes the kernel reset the connection, whic
 reply still in transit. One timer polls all lingering connections, so they need no greenlets.
 """
 
-from __future__ import annotations
-
 import select
 from time import monotonic
 

@@ -13,8 +13,6 @@ keeps its buffers alive after the table has changed, so many slow clients can ea
 `ReplyMemory` limits their total.
 """
 
-from __future__ import annotations
-
 import errno
 import sys
 from collections import Counter
@@ -34,8 +32,8 @@ from gossip.server.net.connection import Connection
 from gossip.server.net.lingering import LingeringConnections
 from gossip.server.net.server import BackoffServer
 
-ListenerReply = bytes | Iterator[ReplyStep]
-StreamHandler = Callable[[Connection, str, bytes, frozenset[str] | None], None]
+type ListenerReply = bytes | Iterator[ReplyStep]
+type StreamHandler = Callable[[Connection, str, bytes, frozenset[str] | None], None]
 FIRST_FLIGHT_BYTES = 14_000  # TCP's initial congestion window: bytes sent without waiting for an ACK
 _EXHAUSTED = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
 _MANY_CLIENTS = 256  # from this many connected clients on, each gets a smaller send buffer
@@ -261,7 +259,7 @@ def peek(sock: socket.socket, timeout_s: float) -> bytes | None:
     sock.settimeout(timeout_s)
     try:
         received: bytes = sock.recv(MAX_REQUEST_BYTES, socket.MSG_PEEK)
-    except (BlockingIOError, TimeoutError):
+    except BlockingIOError, TimeoutError:
         return None
     return received
 

@@ -5,8 +5,6 @@ glibc reports the verdict of the last source. With `hosts: files dns myhostname`
 search list. Python has no binding for res_search, so this module calls it through ctypes.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 
@@ -50,7 +48,7 @@ def _is_denied_by_dns(host: str) -> bool:
         # Before glibc 2.34, resolv.h mapped res_search to the second name. netdb.h defines h_errno as a call.
         search = getattr(library, "res_search", None) or library["__res_search"]
         locate_h_errno = library["__h_errno_location"]
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return False
     locate_h_errno.restype = ctypes.POINTER(ctypes.c_int)
     answer = ctypes.create_string_buffer(_ANSWER_BYTES)

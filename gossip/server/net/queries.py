@@ -8,8 +8,6 @@ The client sends a signed `#question` line. The response is one of:
 An answer that exceeds `MAX_ANSWER_BYTES` is sent with one byte more than that, which marks it as truncated.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from contextlib import closing, suppress

@@ -5,8 +5,6 @@ plain pull needs at most the second wait, and under load not even that. With 200
 socket saves about a third of a client's CPU time per pull. `fast_path.py` is the listener's counterpart.
 """
 
-from __future__ import annotations
-
 import gevent
 from gevent import socket
 from gevent.monkey import get_original

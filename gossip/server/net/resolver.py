@@ -5,8 +5,6 @@ hanging name server ties up one thread per name. A temporary failure is distingu
 not exist, and the last known addresses stay in use meanwhile (serve-stale).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from functools import partial
 from typing import Any

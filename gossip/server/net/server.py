@@ -1,7 +1,5 @@
 """Building blocks shared by the gossip, HTTP and DNS servers."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from contextlib import contextmanager

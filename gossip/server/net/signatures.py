@@ -10,8 +10,6 @@ The result only decides whether a peer that forwarded a rejected line is blamed 
 accepted because it passes this check.
 """
 
-from __future__ import annotations
-
 import os
 from functools import lru_cache
 from hashlib import sha512
@@ -47,7 +45,7 @@ def _verify_cached(key: bytes, message: bytes, signature: bytes) -> bool:
     """Return whether the signature is valid. A key or signature of the wrong length is invalid."""
     try:
         crypto_sign_open(signature + message, key)
-    except (BadSignatureError, ValueError):  # ValueError: a key or signature of another length
+    except BadSignatureError, ValueError:  # ValueError: a key or signature of another length
         return False
     return True
 

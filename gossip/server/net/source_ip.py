@@ -1,7 +1,5 @@
 """Choose the local IP for outbound connections, so that peers see them come from the node's own address."""
 
-from __future__ import annotations
-
 from contextlib import closing, suppress
 
 from gevent import socket

@@ -12,8 +12,6 @@ A node has about eight streams, mostly idle, and a host may run a hundred nodes,
   streams at almost the same time, and waking up costs as much as handling the update.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The problems that members announce (`notify.problems`), as items of this node's list of problems."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The members and outages of a cluster at one moment, from which the problems of hosts are derived."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 

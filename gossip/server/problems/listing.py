@@ -4,8 +4,6 @@ The list has two sources. The node tracks its own problems (`NodeApi.own_problem
 first critical one. The problems of hosts, including the node's own host, are derived here from the members.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from time import time

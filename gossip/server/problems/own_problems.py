@@ -4,8 +4,6 @@
 a row in `OWN_TOPICS`, a function, and a caller that detects it: `tracker.py`, `security.py` or a feature.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 

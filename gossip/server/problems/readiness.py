@@ -8,8 +8,6 @@ Each `why_...` method returns a one-line reason, or None if there is no problem:
     why_incomplete         whether the node has joined, for commands that act on all members
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from msgspec.structs import replace

@@ -3,8 +3,6 @@
 Every view takes the remedy from here, so that a known cause is never answered with a guess.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from typing import Final

@@ -1,7 +1,5 @@
 """Detect the security problems that settings and files reveal, for a running node or a planned one."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import stat

@@ -3,8 +3,6 @@
 A day of autoscaling can leave a thousand outages of hosts that are gone. Only these *losses* give way.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import Final

@@ -5,8 +5,6 @@ are stored until another event or a timeout ends them. `gossip.server.problems.o
 and `tests/support/log/problem_events.py` lists which events open a problem.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import starmap

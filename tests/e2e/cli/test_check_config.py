@@ -1,7 +1,5 @@
 """`--check-config` reports the same errors as a start would, and changes nothing."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Sequence
 from pathlib import Path
@@ -19,7 +17,7 @@ from tests.support.polling import wait_until
 from tests.support.processes import GOSSIPD, HOST, HeadlessNode, Process, free_ports, settings, starting
 from tests.support.tls import NOW, write_tls_files
 
-Capture = pytest.CaptureFixture[str]
+type Capture = pytest.CaptureFixture[str]
 
 
 @pytest.fixture(autouse=True)

@@ -1,7 +1,5 @@
 """The command line of real processes: exit statuses, one-line messages, signals, broken outputs."""
 
-from __future__ import annotations
-
 import ast
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """The library with real programs and real nodes, including the examples in the manual and the docstrings."""
 
-from __future__ import annotations
-
 import asyncio
 import doctest
 import os

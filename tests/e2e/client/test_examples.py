@@ -1,7 +1,5 @@
 """The programs in docs/examples, both in a simulated World and as real processes."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Whether a real worker leads, depending on its seeds and its checks."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -1,7 +1,5 @@
 """What a daemon reports when a program that uses the library exits, crashes or is stopped by systemd."""
 
-from __future__ import annotations
-
 import json
 import os
 import select
@@ -95,7 +93,7 @@ class Program:
             cluster.wait_for(count, timeout_s=DEADLINE_S)
 
 
-Join = Callable[..., Program]
+type Join = Callable[..., Program]
 
 
 @pytest.fixture

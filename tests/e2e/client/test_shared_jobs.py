@@ -1,7 +1,5 @@
 """The workers of docs/LIBRARY.md, as real processes that join a daemon with a secret."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

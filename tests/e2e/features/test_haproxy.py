@@ -1,7 +1,5 @@
 """A real HAProxy finds its servers by DNS, drops the dead and the drained, and outlasts a restart."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterator

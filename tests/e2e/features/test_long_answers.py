@@ -1,7 +1,5 @@
 """An answer that exceeds the limit is marked, from the hook to the shell and the library."""
 
-from __future__ import annotations
-
 import json
 
 from gossip import Cluster

@@ -1,7 +1,5 @@
 """Unbound and BIND, with the bundled configurations, resolve the members' names."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

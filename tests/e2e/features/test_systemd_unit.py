@@ -1,7 +1,5 @@
 """The systemd unit passes `systemd-analyze`, and its commands and timeouts are right."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """The test hosts themselves: faults affect only their targets, and no process is left behind."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys
@@ -48,7 +46,7 @@ def test_nothing_runs_on_after_a_test_was_killed(lan: HostNetwork) -> None:
 def is_running(pid: int) -> bool:
     try:
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
     return state != "Z"
 

@@ -5,8 +5,6 @@ because random packet loss decides a run as short as these. So does `cpu_shortag
 other tests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 
@@ -17,7 +15,7 @@ from tests.support.hosts.network import create_network, find_skip_reason
 from tests.support.hosts.scenarios import HostScenario, Measurement
 
 _BY_CHANCE_S = 8.0
-RunningScenarios = dict[str, Future[Sequence[Measurement]]]
+type RunningScenarios = dict[str, Future[Sequence[Measurement]]]
 
 
 def row(scenario: HostScenario, *args: float) -> pytest.param:

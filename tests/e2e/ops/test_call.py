@@ -1,7 +1,5 @@
 """Test `gossipd call` and `attach` as real processes: exit statuses, output, and terminal behaviour."""
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -48,7 +46,7 @@ from tests.support.processes import (
 from tests.support.terminal.emulator import Terminal
 
 CTRL_C, CTRL_D = "\x03", "\x04"
-Ended = tuple[int, str, str]
+type Ended = tuple[int, str, str]
 
 
 @pytest.fixture

@@ -1,7 +1,5 @@
 """`gossipd follow` is stopped or killed while its `--validate` command runs."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.polling import wait_until

@@ -1,7 +1,5 @@
 """Where a node moves when its host loses an IP, with the routes of a real network namespace."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

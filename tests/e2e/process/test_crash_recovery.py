@@ -1,7 +1,5 @@
 """Real processes with a data directory: killed at any moment, restarted, and started twice."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

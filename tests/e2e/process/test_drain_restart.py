@@ -1,7 +1,5 @@
 """Real nodes without a data directory stay drained."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A start that fails logs its cause, and leaves a running node's files alone."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """SIGHUP reloads, unless the node's terminal has just gone."""
 
-from __future__ import annotations
-
 import os
 import signal
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Real processes: a ring that gossips and loses a node, the JSON log, and the shell on a pipe."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

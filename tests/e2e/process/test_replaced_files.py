@@ -1,7 +1,5 @@
 """A node whose files an upgrade has replaced has already loaded what is needed before its restart."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import sys
@@ -16,7 +14,7 @@ from gossip.common.control.sockets import connect
 from tests.support.polling import wait_until
 from tests.support.processes import HeadlessNode, Spawn, copy_program, free_ports
 
-Upgraded = tuple[HeadlessNode, ControlClient]
+type Upgraded = tuple[HeadlessNode, ControlClient]
 WITH_FEATURES = """
 node.data_dir = "data"
 log.sinks = ["file:events.log"]

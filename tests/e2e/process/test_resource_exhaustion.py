@@ -2,8 +2,6 @@
 restart.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import resource

@@ -1,7 +1,5 @@
 """`set` and a start tell the truth about the values that a real node uses, and where they came from."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

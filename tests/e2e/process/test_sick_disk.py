@@ -1,7 +1,5 @@
 """A real node whose disk hangs or becomes read-only."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reloading the settings of real processes: by SIGHUP, and by `reload` in a shell or a demo."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """A program that must end gets SIGTERM and time to clean up, and then SIGKILL."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Nodes of different clusters never merge, and report why."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core import events as ev

@@ -3,8 +3,6 @@
 The peer that behaves like an original node was written from PROTOCOL.md, section 1, alone.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import time

@@ -1,7 +1,5 @@
 """docs/internals/PROTOCOL.md is enough to take part: a node written from it alone lives among real ones."""
 
-from __future__ import annotations
-
 import time
 from contextlib import closing
 from pathlib import Path

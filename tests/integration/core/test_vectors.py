@@ -1,7 +1,5 @@
 """gossipd and the second implementation both pass the published test vectors (PROTOCOL.md, section 8)."""
 
-from __future__ import annotations
-
 import json
 import re
 from random import Random
@@ -40,7 +38,7 @@ from tests.support.core.harness import (
 )
 from tools.vectors.cases import VECTORS_FILE, build_vectors
 
-Case = dict[str, Any]
+type Case = dict[str, Any]
 VECTORS = json.loads(VECTORS_FILE.read_text("utf-8"))
 HANDSHAKE, ACKS = VECTORS["handshake"], VECTORS["acks"]
 UPTIMES, REFUTATIONS = VECTORS["uptimes"], VECTORS["refutations"]

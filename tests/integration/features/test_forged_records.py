@@ -1,7 +1,5 @@
 """Forged records and malicious members cannot change service discovery: /sd, DNS and generated files."""
 
-from __future__ import annotations
-
 import json
 
 import dns.message

@@ -1,7 +1,5 @@
 """Named services: every consumer returns the same instances, and explains the others."""
 
-from __future__ import annotations
-
 import json
 from types import SimpleNamespace
 

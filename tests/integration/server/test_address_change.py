@@ -1,7 +1,5 @@
 """A node whose host gets a new IP keeps its identity."""
 
-from __future__ import annotations
-
 import json
 import socket
 from pathlib import Path
@@ -75,7 +73,7 @@ def test_node_with_a_new_ip_keeps_its_state_and_its_old_entry_is_removed(
 
 # Which snapshot belongs to which node, and crashes during a move.
 
-Place = tuple[Address, Address, Address]
+type Place = tuple[Address, Address, Address]
 
 
 @pytest.fixture

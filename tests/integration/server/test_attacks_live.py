@@ -1,7 +1,5 @@
 """Adversarial nodes over real sockets: their alias addresses, and where they refuse to attack."""
 
-from __future__ import annotations
-
 import socket
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """What a running node reveals to those who are neither recipients nor readers of its settings."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

@@ -1,7 +1,5 @@
 """A node that starts from a copy of another node's data directory is a node of its own."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """Daemons on loopback, in one process: gossip, user commands, start and stop, and crashing greenlets."""
 
-from __future__ import annotations
-
 import threading
 import time
 from contextlib import ExitStack

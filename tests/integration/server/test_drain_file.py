@@ -1,7 +1,5 @@
 """A drain survives the restart of its own node, with or without a data directory, and of no other."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path

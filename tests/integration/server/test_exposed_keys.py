@@ -1,7 +1,5 @@
 """Detection of key files that every user of the host can read."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Queries over sockets: between real nodes, and to peers that send malformed responses."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import gevent

@@ -1,7 +1,5 @@
 """Changing settings in the core: every component applies them, with the expected consequences."""
 
-from __future__ import annotations
-
 from operator import attrgetter
 
 import pytest

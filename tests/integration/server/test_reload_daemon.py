@@ -1,7 +1,5 @@
 """Changing settings of running daemons, listeners, logs and control sockets takes effect at once."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Leaving and rejoining: the leave record, a shutdown within its deadline, and what a snapshot preserves."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

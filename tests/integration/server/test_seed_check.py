@@ -1,7 +1,5 @@
 """A node that restarts with its data and new seeds moves alone, or stays in its cluster with its key."""
 
-from __future__ import annotations
-
 import json
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Daemons with TLS: renewal without traffic, and which credentials may `retire`."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from ipaddress import ip_address
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`gossip.testing.World` behaves like real nodes: most scenarios here run against both."""
 
-from __future__ import annotations
-
 import doctest
 from collections.abc import Iterator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """A short version of `make churn`, with days of five minutes."""
 
-from __future__ import annotations
-
 from tools.churn import ChurnSimulation, DayReport, Workload, find_problems
 
 

@@ -1,7 +1,5 @@
 """Outage scenarios for twelve hosts in three racks, each with the alerts that it should cause."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -6,8 +6,6 @@ invariants: every alert is true, it agrees with `status` at that moment, each ou
 each failure alert gets one recovery alert.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Sequence
@@ -32,7 +30,7 @@ _STORIES = (
     *("repair", "roll", "drain", "reboot"),
 )
 
-Key = tuple[int, str]  # a host, and one of its services or ""
+type Key = tuple[int, str]  # a host, and one of its services or ""
 Step = tuple[float, str, tuple[Any, ...]]  # a time, a method of CheckedCluster, and its arguments
 
 

@@ -4,8 +4,6 @@ With `--write`, the table replaces the text between `<!-- outages -->` and `<!--
 `--results FILE` appends the outcomes to FILE, and the table then covers all outcomes in it.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

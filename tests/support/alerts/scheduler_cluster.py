@@ -1,7 +1,5 @@
 """A discrete-event simulation of nodes that run only an AlertScheduler, with one shared receiver."""
 
-from __future__ import annotations
-
 import heapq
 import json
 from collections.abc import Callable, Collection, Sequence

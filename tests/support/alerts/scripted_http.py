@@ -1,14 +1,12 @@
 """An HTTP server that sends scripted raw responses, for tests of health checks and alerts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
 from gevent.server import StreamServer
 
-StartServer = Callable[..., str]
+type StartServer = Callable[..., str]
 REQUESTS: list[tuple[str, ...]] = []  # the method, the path and the user of each request
 OK = "HTTP/1.1 200 OK\nContent-Length: 0\n\n"
 

@@ -4,8 +4,6 @@ The protocol, the notifier and all texts are the real ones. Only the clock, netw
 simulated.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Addresses, records, settings and a hand-driven node for tests of the sans-I/O core."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from hashlib import sha256
@@ -60,7 +58,7 @@ PERMISSIVE_RULES = RULES._replace(max_timestamp=float("inf"), loopback_ok=True)
 REFUSED = RequestFailure("refused")
 TIMED_OUT = RequestFailure("timeout")  # as from a frozen process
 NO_CONNECTION = RequestFailure("timeout", is_connect_timeout=True)  # as from a lost host
-Payload = Record | Entry | bytes  # anything that a peer can send as one line
+type Payload = Record | Entry | bytes  # anything that a peer can send as one line
 
 ips = st.one_of(
     st.sampled_from([A, B, C, D]).map(lambda address: address.host),

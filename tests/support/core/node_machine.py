@@ -1,7 +1,5 @@
 """A Hypothesis state machine that drives a node with random replies, streams, failures and restarts."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
@@ -65,7 +63,7 @@ junk = st.lists(
     st.sampled_from([b"x", b"\xff", b"10.0.1.1:5001,1", b"#word", b"#suspect x", SAME, b"", b"1" * 200]),
     max_size=3,
 )
-Claim = tuple[str, Address, int, int]
+type Claim = tuple[str, Address, int, int]
 
 
 class NodeMachine(RuleBasedStateMachine):

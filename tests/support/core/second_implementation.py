@@ -5,8 +5,6 @@ functions implement the wire format, and pass the test vectors. `SecondNode` joi
 answers requests and keeps streams. It omits rounds, limits, relaying, failure detection and TLS.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 import time

@@ -1,7 +1,5 @@
 """A simulated cluster that records when each node first calls its list complete, and with how many nodes."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from gossip.common.config.loader import load_settings

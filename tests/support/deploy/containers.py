@@ -9,8 +9,6 @@ with container_hosts(3) as site:
     three.switch_on()
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """What a compromised host with a pass can put into its file, to get a pass for another host's IP."""
 
-from __future__ import annotations
-
 import re
 import ssl
 from collections.abc import Callable

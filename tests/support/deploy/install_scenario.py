@@ -3,8 +3,6 @@
 One host is down, and one has a full disk.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """A web application for container hosts, and clients that keep requesting it through a load balancer."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 The test's nodes listen on the same address, so `gossipd roll --at` reaches each of them over ssh.
 """
 
-from __future__ import annotations
-
 import os
 import pwd
 import shutil

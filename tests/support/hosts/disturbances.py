@@ -3,8 +3,6 @@
 All systems encrypt. That is gossipd's hardest case, because each probe then costs a TLS handshake.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Iterator, Sequence

@@ -9,8 +9,6 @@
 The nodes exit with this process, even if it is killed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

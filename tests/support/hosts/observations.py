@@ -1,7 +1,5 @@
 """Follow the logs of running nodes, to learn which status each node assigns to the others."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Collection, Iterator

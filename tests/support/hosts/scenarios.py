@@ -5,8 +5,6 @@ from the protocol's timers: 3 s allow for one tick, 5 s also for a request after
 A time that depends on the processor is compared with a floor, or with Serf, in the same run.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -49,7 +47,7 @@ class Measurement(NamedTuple):
         return f"{rounded:,g}{self.unit}" if self.value < inf else "timed out"
 
 
-HostScenario = Callable[..., Sequence[Measurement]]
+type HostScenario = Callable[..., Sequence[Measurement]]
 
 
 def _measure_convergence(

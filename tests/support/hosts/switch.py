@@ -3,8 +3,6 @@
 The namespaces belong to a child process that exits with this one, even if this one is killed.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The membership systems that run on test hosts: how to start each, and how to parse its log."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterable, Iterator, Sequence

@@ -5,8 +5,6 @@ has a column in both if it is installed, and kinship in `disturbances`. With `--
 selected row replaces the text between `<!-- NAME -->` and `<!-- end of NAME -->` in FILE.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import sys

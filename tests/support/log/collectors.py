@@ -1,7 +1,5 @@
 """Helpers for log shipping tests: a log with sinks, sample events, and a real rsyslogd."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil
@@ -32,7 +30,7 @@ SAMPLES = ROOT / "config" / "collectors"
 FAST_LOG_SETTINGS = LogSettings(
     batch_wait_s=0.01, retry_base_s=0.01, retry_max_s=0.05, ship_timeout_s=60.0, buffer_max_events=100_000
 )
-Numbers = list[int]
+type Numbers = list[int]
 
 
 def with_sinks(*sinks: str, **log: Any) -> Settings:
@@ -71,7 +69,7 @@ class ShippingLog:
         self.reports.append((kind.name, {name: getattr(event, attribute) for name, attribute in names}))
 
 
-ShippingLogFactory = Callable[..., ShippingLog]
+type ShippingLogFactory = Callable[..., ShippingLog]
 
 
 @contextmanager

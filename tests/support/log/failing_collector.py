@@ -1,7 +1,5 @@
 """An HTTP collector, running in native threads, that injects configurable faults."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import socket

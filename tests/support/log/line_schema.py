@@ -4,8 +4,6 @@
 differ only in digits are checked once.
 """
 
-from __future__ import annotations
-
 import json
 from functools import cache
 from typing import Any

@@ -1,7 +1,5 @@
 """Read OTLP requests with the official definitions in `opentelemetry-proto`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from google.protobuf import json_format

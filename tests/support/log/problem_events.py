@@ -4,8 +4,6 @@ Every event of level warning or above is in exactly one of these tables, so that
 means that no logged failure is still going on.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """A LineSink for tests that records lines in memory."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 

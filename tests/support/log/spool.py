@@ -1,7 +1,5 @@
 """Helpers for spool tests: numbered lines of a fixed length, and reading them back."""
 
-from __future__ import annotations
-
 from gossip.server.log.ship.spool import Spool, SpoolPosition
 
 MIB = 1_048_576

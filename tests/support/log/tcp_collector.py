@@ -1,7 +1,5 @@
 """A TCP or TLS log collector whose handling of connections a test can replace."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path

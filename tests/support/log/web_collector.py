@@ -1,7 +1,5 @@
 """An HTTP server in the test's hub, which records requests and answers as a function specifies."""
 
-from __future__ import annotations
-
 import gzip
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -54,7 +52,7 @@ class WebCollector:
         return [reply.body]
 
 
-StartCollector = Callable[..., WebCollector]
+type StartCollector = Callable[..., WebCollector]
 
 
 @contextmanager

@@ -1,7 +1,5 @@
 """The prompt of a fake node in a real terminal."""
 
-from __future__ import annotations
-
 import re
 import signal
 import sys

@@ -1,7 +1,5 @@
 """A simulated user at a terminal, for tests of whole sessions."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

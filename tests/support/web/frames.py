@@ -1,7 +1,5 @@
 """Slow down the animations of a page under test, because drawing 60 frames per second occupies a core."""
 
-from __future__ import annotations
-
 from playwright.sync_api import Page
 
 _LIMIT = """

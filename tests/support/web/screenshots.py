@@ -3,8 +3,6 @@
 Needs `make install` and Debian's `chromium`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

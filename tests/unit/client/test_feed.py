@@ -1,7 +1,5 @@
 """The feed's thread survives faulty callbacks, resource exhaustion and restarts of the node."""
 
-from __future__ import annotations
-
 import errno
 import threading
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Member identity, member snapshots, rendezvous hashing and the oldest member."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Sequence
 from dataclasses import replace

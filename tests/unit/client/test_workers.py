@@ -1,7 +1,5 @@
 """Which members own keys and lead, and for how long discovery lists a member that has left."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

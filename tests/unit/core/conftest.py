@@ -1,7 +1,5 @@
 """Setup for the core's tests, which `make test-quick` runs without gevent and the shared fixtures."""
 
-from __future__ import annotations
-
 from tests.support.hypothesis_profiles import load_profiles
 
 load_profiles()

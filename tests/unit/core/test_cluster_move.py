@@ -1,7 +1,5 @@
 """When a seed's table shows the cluster that a snapshot remembers."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

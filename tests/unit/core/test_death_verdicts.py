@@ -1,7 +1,5 @@
 """The exact evidence that makes a member dead: which probes failed, how, and for how long."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core import events as ev

@@ -1,7 +1,5 @@
 """Signatures on which Ed25519 libraries disagree are dropped, but their forwarder is not blamed."""
 
-from __future__ import annotations
-
 from hashlib import sha512
 from unittest.mock import patch
 

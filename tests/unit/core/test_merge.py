@@ -1,7 +1,5 @@
 """The trust rule: a node accepts only first-hand or signed data about another node (PROTOCOL.md)."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core import events as ev

@@ -1,7 +1,5 @@
 """Properties of merging: order is irrelevant, lies change nothing, and memory stays bounded."""
 
-from __future__ import annotations
-
 from random import Random
 
 from hypothesis import given
@@ -36,7 +34,7 @@ tellers = st.sampled_from(TELLERS)
 # The subject, its age in tenths of a second, and its state. Ties and repetitions are common.
 words = st.lists(st.tuples(peers, st.integers(0, 30), st.integers(0, 2)), max_size=4)
 tellings = st.lists(st.tuples(st.sampled_from(["stream", "answer"]), tellers, words), max_size=6)
-Told = list[tuple[str, Address, list[tuple[Address, int, int]]]]
+type Told = list[tuple[str, Address, list[tuple[Address, int, int]]]]
 
 
 def merged(told: Told, trust: str = "verify") -> dict[Address, Record | Entry]:

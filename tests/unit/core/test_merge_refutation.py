@@ -1,7 +1,5 @@
 """Refutation: what a node does when a peer holds a newer entry for it than its own."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core import events as ev

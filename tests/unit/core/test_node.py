@@ -1,7 +1,5 @@
 """The node over time: rounds, joining, its own state, and its invariants under random histories."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import settings
 

@@ -1,7 +1,5 @@
 """Which differences from a snapshot's origin make a node a copy."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

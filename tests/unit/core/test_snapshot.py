@@ -1,7 +1,5 @@
 """What survives a restart: the node's identity, its members and its blacklist."""
 
-from __future__ import annotations
-
 from random import Random
 
 import msgspec

@@ -1,7 +1,5 @@
 """Proof of life: an ack counts only if the member's key signed it, for a nonce that is secret and fresh."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Who may open a stream or send a query, and what an unauthenticated client is able to cause."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core import events as ev

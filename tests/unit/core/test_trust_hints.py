@@ -1,7 +1,5 @@
 """Which reports about third nodes cause a probe, and how often."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core import events as ev

@@ -1,7 +1,5 @@
 """Which records change the table: keys, signatures, clocks and the limits on admission."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core import events as ev

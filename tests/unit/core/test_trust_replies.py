@@ -1,7 +1,5 @@
 """Whose reply it is: only the peer's own description, from this cluster, admits it or proves it alive."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core import events as ev

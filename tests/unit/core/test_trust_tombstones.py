@@ -1,7 +1,5 @@
 """What a tombstone keeps out, and the limits on how many are kept and sent."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core import events as ev

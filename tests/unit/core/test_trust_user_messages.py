@@ -1,7 +1,5 @@
 """The exact limits on the age and the number of user messages, which bound replays and memory."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core import events as ev

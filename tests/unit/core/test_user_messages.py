@@ -1,7 +1,5 @@
 """User events and queries: delivery, quotas, and protection against forgery and replay."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """The DNS server: lookups, truncation, malformed queries, rate limits, and compatibility with dig."""
 
-from __future__ import annotations
-
 import shutil
 import struct
 import subprocess

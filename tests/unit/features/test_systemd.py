@@ -1,7 +1,5 @@
 """The sd_notify messages of an in-process daemon, and of real processes."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket as native

@@ -1,7 +1,5 @@
 """When a node that chose its own IP moves to another."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.common.addressing import own_address

@@ -1,7 +1,5 @@
 """The startup banner."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.common.config.loader import load_settings

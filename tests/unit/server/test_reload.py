@@ -1,7 +1,5 @@
 """Changing settings at run time: which ones can, and that a change applies completely or not at all."""
 
-from __future__ import annotations
-
 import os
 from operator import attrgetter
 from typing import Any

@@ -1,7 +1,5 @@
 """The traits that a node reads from its host."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The snapshot file: it loads after any interrupted save, and a damaged file is never overwritten."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import json

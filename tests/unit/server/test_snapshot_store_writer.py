@@ -1,7 +1,5 @@
 """When `SnapshotWriter` saves, tested with a fake store that records, fails or hangs on demand."""
 
-from __future__ import annotations
-
 import errno
 import threading
 import time
@@ -85,7 +83,7 @@ def rig() -> Iterator[WriterFixture]:
     one.writer.close(WAIT_TIMEOUT_S)
 
 
-Times = Callable[[float, float], None]
+type Times = Callable[[float, float], None]
 
 
 @pytest.fixture

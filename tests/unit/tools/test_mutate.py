@@ -1,7 +1,5 @@
 """The report of `make mutate`: how mutants are described, explained and counted."""
 
-from __future__ import annotations
-
 import pytest
 
 from tools.mutate.__main__ import build_report, describe_change, main, parse_equivalent

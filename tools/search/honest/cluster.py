@@ -1,7 +1,5 @@
 """Play a plan in the simulator. Each node has its own host with one core, unless all share a core."""
 
-from __future__ import annotations
-
 from functools import partial
 from math import inf
 from random import Random
@@ -39,7 +37,7 @@ _MAX_UPTIME_S = 1e6
 _CROWDED_HANDSHAKE_S = 0.007  # on each end: 200 real nodes complete about 135 requests/s on two cores
 _COMPETITOR_JOB_S = 0.003
 
-_Link = tuple[Address, Address]
+type _Link = tuple[Address, Address]
 
 
 def _choose_cpu_limit(plan: Plan) -> CpuLimit:

@@ -4,8 +4,6 @@ As in swarm testing, each plan uses only a few kinds of incident, so that no kin
 incident is one or more faults that belong together, such as a CPU quota and a pause of the same node.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import combinations, pairwise
 from math import inf

@@ -1,17 +1,15 @@
 """A plan: an honest cluster and its faults, as plain data. Nodes are numbered from 1; times are seconds."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from math import inf
-from typing import Literal, TypeVar
+from typing import Literal
 
 from msgspec import Struct
 
 from gossip.core.settings import Settings
 from tools.search.rounds import USUAL_INTERVAL_S
 
-Nodes = tuple[int, ...]
+type Nodes = tuple[int, ...]
 # How a connection fails: packets are dropped, or answered with an ICMP error or with a TCP reset.
 LinkFailure = Literal["timeout", "unreachable", "refused"]
 
@@ -101,9 +99,6 @@ class Join(Fault, frozen=True, kw_only=True):
     target: int
 
 
-_Kind = TypeVar("_Kind", bound=Fault)
-
-
 class Plan(Struct, frozen=True, kw_only=True):
     """A cluster with mostly default settings, whose nodes start one at a time within `START_S`.
 
@@ -135,7 +130,7 @@ class Plan(Struct, frozen=True, kw_only=True):
     def seeds_of(self, node: int) -> Nodes:
         return self.seeds.get(node, () if node == 1 else (1,))
 
-    def find(self, kind: type[_Kind], since: float, until: float) -> Iterator[_Kind]:
+    def find[Kind: Fault](self, kind: type[Kind], since: float, until: float) -> Iterator[Kind]:
         """Yield the faults of a kind that are in effect at any time from `since` to `until`."""
         for fault in self.faults:
             if isinstance(fault, kind) and fault.at_s <= until and fault.until_s > since:

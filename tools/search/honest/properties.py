@@ -1,7 +1,5 @@
 """Check all properties while a plan runs. Each module in `checks/` states one property and its bounds."""
 
-from __future__ import annotations
-
 import gc
 from math import inf
 

@@ -1,7 +1,5 @@
 """Describe a plan and its violations, and trace the events that led to one."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from itertools import groupby

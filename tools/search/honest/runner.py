@@ -1,7 +1,5 @@
 """Search one seed, shrink what it finds, and replay it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The ground truth: what a plan's faults did to nodes and links during a period."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from gossip.core.settings import Settings

@@ -4,8 +4,6 @@ The node passes if it never accepts a false entry, and if in the end its table h
 live honest member and lists no dead one. The report explains each mistake.
 """
 
-from __future__ import annotations
-
 import os
 from collections import deque
 from collections.abc import Iterator, Sequence

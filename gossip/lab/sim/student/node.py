@@ -5,8 +5,6 @@ from, and `told` merges a pulled table. `StudentNode` supplies the networking, a
 does with real sockets: it pulls from one peer at a time, and serves the program's table to every client.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess
@@ -38,7 +36,7 @@ STUDENT_ADDRESS = Address("10.9.9.9", 5001)
 _WORKER_TIMEOUT_S = 30.0  # a backstop, in case the worker's own time limits fail
 _SEEDS = 3
 _START_DELAY_S = 0.1  # after the other nodes have started
-EntryTable = dict[Address, Entry]
+type EntryTable = dict[Address, Entry]
 
 
 class StudentError(Exception):

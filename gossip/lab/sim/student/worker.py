@@ -6,8 +6,6 @@ Each request is a JSON line on standard input, with a function name and its argu
 line on standard output, with the result or the error and its location, and with what the program printed.
 """
 
-from __future__ import annotations
-
 import json
 import linecache
 import os

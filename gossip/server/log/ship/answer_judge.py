@@ -4,8 +4,6 @@ Only a complete answer with a standard status of success acknowledges a batch, a
 a web page nor an error. The hints come from `gossip/server/log/ship/http_hints.py`.
 """
 
-from __future__ import annotations
-
 import errno
 import re
 from base64 import b64decode

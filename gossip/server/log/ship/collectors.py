@@ -5,8 +5,6 @@ what a restart would do: the old shipper stops, and a new one continues at the s
 sink still counts as a reader of the spool, so a sink that was removed by mistake finds its backlog again.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Sequence
 from pathlib import Path

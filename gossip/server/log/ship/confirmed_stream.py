@@ -23,8 +23,6 @@ No rule can tell a collector that has read from a proxy that has. A user who nee
 with acknowledgements: RELP or HTTP.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from time import monotonic

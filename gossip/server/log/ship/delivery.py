@@ -1,7 +1,5 @@
 """What all transports share: their interface, their errors, and the TLS options of a sink."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple, Protocol
 

@@ -1,7 +1,5 @@
 """Read the fields that every log line has, without decoding the rest."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
@@ -27,7 +25,7 @@ def parse_event_header(line: bytes) -> EventHeader:
     """Return a log line's time, level, event name and node; all are empty if the line is not an event."""
     try:
         return _decode_header(line)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):  # a damaged file
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:  # a damaged file
         return EventHeader()
 
 
@@ -35,5 +33,5 @@ def parse_timestamp_ns(ts: str) -> int:
     """Convert a line's `ts` to nanoseconds since the epoch; return 0 if it is missing or invalid."""
     try:
         return (datetime.fromisoformat(ts) - _EPOCH) // _MICROSECOND * 1000
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return 0

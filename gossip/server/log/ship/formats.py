@@ -1,7 +1,5 @@
 """Encode log lines in the formats that collectors expect: JSON lines, syslog, Loki and OTLP. No I/O."""
 
-from __future__ import annotations
-
 import gzip
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Suggest what to change in a sink's URL after a collector has refused a request. No I/O."""
 
-from __future__ import annotations
-
 from typing import Final
 from urllib.parse import urljoin, urlsplit
 

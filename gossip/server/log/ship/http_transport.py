@@ -3,8 +3,6 @@
 `answer_judge` decides what a response means.
 """
 
-from __future__ import annotations
-
 import errno
 import gzip
 import re

@@ -4,8 +4,6 @@ A request is built once, in the shape of OTLP's JSON encoding. For receivers tha
 Buffers, `_FIELDS` maps each key to its field number and wire encoding in `opentelemetry-proto`.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
@@ -46,7 +44,7 @@ _FIELDS: Final[Mapping[str, tuple[int, int]]] = {
     "kvlistValue": (6, _BYTES),
     "values": (1, _BYTES),
 }
-_Message = dict[str, Any]
+type _Message = dict[str, Any]
 
 
 def encode_request(sink: Sink, hostname: str, lines: Sequence[bytes]) -> bytes:
@@ -91,7 +89,7 @@ def _log_record(line: bytes) -> _Message:
         fields.pop("ts", None)
         fields.pop("level", None)
         record["attributes"] = _key_values(fields)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         pass  # a damaged line is shipped as a body without attributes
     return record
 
@@ -132,7 +130,7 @@ def parse_partial_success(reply: Any) -> tuple[int, str]:
         part = reply.get("partialSuccess") or reply["partial_success"]  # some receivers use the .proto names
         rejected = part.get("rejectedLogRecords") or part.get("rejected_log_records") or 0
         return max(0, int(rejected)), str(part.get("errorMessage") or part.get("error_message") or "")
-    except (ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError):
+    except ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError:
         return 0, ""
 
 
@@ -140,7 +138,7 @@ def parse_status_message(body: bytes) -> str:
     """Return the message of the `google.rpc.Status` in an error response, or "" if there is none."""
     try:
         message = dict(_protobuf_fields(body)).get(2)
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return ""
     return message.decode("utf-8", "replace") if isinstance(message, bytes) else ""
 

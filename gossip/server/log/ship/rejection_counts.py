@@ -10,8 +10,6 @@ There is no standard, but the names are alike:
 Elasticsearch's bulk API, which other collectors imitate, has `"errors": true` and a result for each event.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping
@@ -49,7 +47,7 @@ def _parse_leading_fields(text: str) -> object:
     fields = text.partition("[")[0].rpartition(",")[0]
     try:
         return json.loads(fields + "}")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 
@@ -69,7 +67,7 @@ def is_echo(body: Body) -> bool:
         return _is_event(body.json)
     try:  # several lines are no JSON document, so decode only the first value
         first, _ = json.JSONDecoder().raw_decode(body.line.lstrip("[ "))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return _is_event(first)
 

@@ -12,8 +12,6 @@ numbers its commands from 1, and the server answers each with an `rsp` frame of 
                                  <-    0 serverclose 0
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ A batch counts as delivered once all of its messages are acknowledged. After any
 whole batch again, so the collector may get some of its messages twice.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Sequence
 from contextlib import suppress

@@ -12,8 +12,6 @@ If the first empty connection ends as Fluentd's do, the others run alongside the
 confirmation waits for them. After a reset has failed a delivery, the events wait for the whole survey.
 """
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 from enum import Enum, auto

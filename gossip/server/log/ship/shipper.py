@@ -13,8 +13,6 @@
 - A native thread reads the files and encodes the batches; the gevent hub only sends.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 import traceback
@@ -71,7 +69,7 @@ _REFUSALS_MAX: Final = 3  # a single event becomes a suspect after this many ref
 _FAILURES_MAX: Final = 5  # or after this many other failures
 _CONFIRMATIONS: Final = 3  # rounds with a control event that confirm an ambiguous failure
 
-Emit = Callable[[Event], None]
+type Emit = Callable[[Event], None]
 
 
 class Batch(NamedTuple):

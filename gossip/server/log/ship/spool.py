@@ -14,8 +14,6 @@ to the segments, each sink has an offset file with its position and a dead-lette
   refuses to open the spool, because it would send events twice, or truncate and delete those it cannot read.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re
@@ -269,7 +267,7 @@ class Spool(Destination):
                 data = _read_whole_lines(
                     self._segment_path(start), at.byte - start.byte, max_bytes, following.byte - at.byte
                 )
-            except (FileNotFoundError, NotADirectoryError):
+            except FileNotFoundError, NotADirectoryError:
                 if start in self.segment_starts:  # deleted externally: skip it, as if it had expired
                     at = following
                 continue
@@ -356,7 +354,7 @@ def load_offset(path: Path) -> SinkOffset | None:
     try:
         with path.open("rb") as file:
             return msgspec.json.decode(file.read(_READ_BYTES), type=SinkOffset)
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+    except OSError, msgspec.MsgspecError, UnicodeDecodeError:
         return None
 
 

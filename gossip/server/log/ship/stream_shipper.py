@@ -9,8 +9,6 @@ paused, so the limit is lifted. That is tried once per backlog: a slow collector
 events again and again. In all other cases the window grows gradually.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from contextlib import suppress

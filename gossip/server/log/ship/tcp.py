@@ -4,8 +4,6 @@ In TLS 1.3, the client's handshake ends before the server has judged the client'
 therefore arrives later, as an alert. Every function here that reads raises such an alert as an SSLError.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator
@@ -202,7 +200,7 @@ def _is_at_end(sock: Any) -> bool:
     sock.settimeout(0.0)
     try:
         return not sock.recv(_READ_BYTES)
-    except (BlockingIOError, ssl.SSLWantReadError):
+    except BlockingIOError, ssl.SSLWantReadError:
         return False
     finally:
         sock.settimeout(None)

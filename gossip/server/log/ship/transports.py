@@ -4,8 +4,6 @@ HTTP is in `http_transport`, RELP in `relp_transport`, and TCP with the default 
 `confirmed_stream`.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Sequence
 from time import monotonic

@@ -4,8 +4,6 @@ urllib3 sets no limit on interim responses, trailers or a chunk of negative size
 Hints` for the final response.
 """
 
-from __future__ import annotations
-
 import io
 import re
 from typing import Any, Final

@@ -6,8 +6,6 @@ time, and a slow one can still win. Nothing here has a timeout; the caller sets 
 The sockets are gevent's, so no monkey patching is needed.
 """
 
-from __future__ import annotations
-
 import errno
 import struct
 from collections import deque
@@ -145,7 +143,7 @@ def is_open(sock: Any) -> bool:
         for _ in range(_READS_MAX):
             if not sock.recv(_READ_BYTES):
                 return False
-    except (BlockingIOError, ssl.SSLWantReadError):
+    except BlockingIOError, ssl.SSLWantReadError:
         return True
     except OSError:
         return False

@@ -8,8 +8,6 @@ Only HTTPS requests can go through a proxy; plain HTTP is assumed to stay on the
 fails or refuses the host, the request fails, as with curl: a proxy may be there to control what leaves.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from math import inf

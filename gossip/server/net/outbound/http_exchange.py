@@ -5,8 +5,6 @@ name's addresses one at a time, block the hub in a process without monkey patche
 size of a response.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import closing, suppress
 from http.client import HTTPException, RemoteDisconnected
@@ -126,7 +124,7 @@ def _read_body(raw: HTTPResponse, bytes_max: int, wait_s: float | None) -> tuple
                 piece = raw.read(min(START_BYTES, bytes_max - len(body)), decode_content=False)
                 body += piece
                 is_read = raw.isclosed() or not piece
-    except (HTTPError, ValueError):  # ValueError: a chunk has a negative size
+    except HTTPError, ValueError:  # ValueError: a chunk has a negative size
         is_broken = not body
     response = Response(raw.status, raw.reason or "", raw.headers, bytes(body), is_broken)
     return response, is_read and not raw.length_remaining  # at the limit, the rest is still in the socket

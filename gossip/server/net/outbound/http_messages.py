@@ -1,7 +1,5 @@
 """The values of the HTTP client: a request's content, a response, and the error that names a stage."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64encode
 from collections.abc import Mapping
@@ -118,7 +116,7 @@ def parse_retry_after(response: Response, now: float) -> float | None:
     try:
         date = parsedate_to_datetime(header)
         return max(0.0, date.replace(tzinfo=date.tzinfo or UTC).timestamp() - now)  # asctime names no zone
-    except (ValueError, TypeError, OverflowError):
+    except ValueError, TypeError, OverflowError:
         return None
 
 

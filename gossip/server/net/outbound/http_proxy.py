@@ -1,7 +1,5 @@
 """Choose the proxy for an HTTPS request from the environment: `https_proxy`, `all_proxy` and `no_proxy`."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from ipaddress import ip_address, ip_network
 from urllib.parse import SplitResult

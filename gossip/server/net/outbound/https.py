@@ -1,7 +1,5 @@
 """TLS for clients of third-party servers, such as webhook receivers and log collectors."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

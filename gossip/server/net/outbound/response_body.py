@@ -8,8 +8,6 @@ Logs get more leniency than alerts. A collector that is misjudged receives the s
 else, whereas an alert is better repeated than lost.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping
@@ -64,7 +62,7 @@ def decode_body(response: Response) -> Body:
         start = decode_body(response._replace(body=response.body[:START_BYTES]))
     try:
         return Body(line, json.loads(response.body), start)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return Body(line, None, start)
 
 

@@ -9,8 +9,6 @@ A handshake costs about a hundred times as much CPU as a heartbeat, and anybody 
 - The number of handshakes in progress is limited. A stalled handshake is aborted to make room.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Determine which IPs a certificate covers: those that it lists, and those that its DNS names resolve to."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from math import inf

@@ -3,8 +3,6 @@
 OpenSSL decides whether a certificate is valid. This module only turns its verdict into a `TlsError`.
 """
 
-from __future__ import annotations
-
 import re
 import ssl
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 OpenSSL works on memory buffers and never sees the descriptor, so all waiting happens here, under a deadline.
 """
 
-from __future__ import annotations
-
 import ssl
 from contextlib import suppress
 from math import inf

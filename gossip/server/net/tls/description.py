@@ -1,7 +1,5 @@
 """Describe a certificate without `cryptography`: a verified peer's from what `ssl` reports."""
 
-from __future__ import annotations
-
 import re
 import ssl
 from collections.abc import Iterable, Sequence

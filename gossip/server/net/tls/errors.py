@@ -1,7 +1,5 @@
 """Why a TLS connection failed: a reason code for programs, and a message for the operator."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from gossip.core.text import printable

@@ -1,7 +1,5 @@
 """The log events of TLS. Their docstrings are copied into docs/EVENTS.md."""
 
-from __future__ import annotations
-
 from msgspec import field
 
 from gossip.core.events import Event

@@ -7,8 +7,6 @@ trusts the CAs of both.
 Only a node with PEM files imports `cryptography`; `issuer` explains why.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Sequence
 from typing import Final

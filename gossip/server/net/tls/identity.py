@@ -3,8 +3,6 @@
 Modules that need `cryptography` are imported where only PEM files lead; `files` has loaded them by then.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 import tempfile

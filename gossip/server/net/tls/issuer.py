@@ -8,8 +8,6 @@ encloses the reply, because start-up code such as `sitecustomize` may print too.
 node starts the new version's child, so fields may be added to the reply but not changed.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys
@@ -80,7 +78,7 @@ def run_issuer(text: str, host: str) -> Pass:
     try:
         _, encoded, _ = stdout.split(delimiter.encode())
         reply: Reply = msgpack.decode(encoded, type=Reply)
-    except (DecodeError, ValueError):
+    except DecodeError, ValueError:
         raise IssuerError("sent a reply that this node cannot read") from None
     if isinstance(reply, str):
         raise ValueError(reply)

@@ -1,7 +1,5 @@
 """The child process that `issuer` starts."""
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -4,8 +4,6 @@ A TLS client starts with 0x16, a handshake record. A plaintext client sends a `#
 `admission.py` decides when a handshake may begin.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from time import monotonic
 from typing import Any

@@ -3,8 +3,6 @@
 OpenSSL alone decides whether a chain is valid.
 """
 
-from __future__ import annotations
-
 import warnings
 from binascii import a2b_base64
 from typing import Final

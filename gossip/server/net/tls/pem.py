@@ -1,7 +1,5 @@
 """Find the blocks of a PEM text, without looking into them."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -12,8 +12,6 @@
   Otherwise a reply could pair the new record with the old certificate, and the client would ban this node.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -78,9 +76,9 @@ _REFUSAL_LOGGED_EVERY_S = 60.0
 _REFUSALS_MAX = 1024
 
 # Performs the handshake on a socket that is connected to a peer, before a deadline.
-Transport = Callable[[socket.socket, Address, float], TlsConnection]
+type Transport = Callable[[socket.socket, Address, float], TlsConnection]
 # Returns why this node cannot use a certificate with a binding, or None.
-BindingCheck = Callable[[Binding], str | None]
+type BindingCheck = Callable[[Binding], str | None]
 
 
 class PreparedTls(NamedTuple):

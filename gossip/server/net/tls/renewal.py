@@ -5,8 +5,6 @@ expiry. While anything is due, the node polls the metadata of its files, which i
 they have changed. The delay therefore does not depend on the lifetime, which may be seconds or years.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from contextlib import suppress
@@ -99,6 +97,6 @@ def _file_version(path: str) -> tuple[int, ...]:
     """Return a value that changes with a file's contents or permissions, or () if the file is missing."""
     try:
         status = os.stat(expand_path(path))
-    except (OSError, ValueError):  # ValueError: a NUL in the path
+    except OSError, ValueError:  # ValueError: a NUL in the path
         return ()
     return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns

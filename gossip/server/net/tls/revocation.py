@@ -12,8 +12,6 @@ Python before 3.13 does not expose a peer's intermediate certificates. So while 
 certificate must be signed directly by a CA that this node knows, whose own revocation can then be checked.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

@@ -8,8 +8,6 @@ addresses that it lists. It may also bind a name and tags.
 Nothing expires: rotating the secret revokes everything, and clocks may be wrong.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from functools import cache

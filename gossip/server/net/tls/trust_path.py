@@ -8,8 +8,6 @@ if there is any, which ends the path, and otherwise one in the chain.
 Peers are assumed to have the same `tls.ca`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from gossip.server.net.tls.certificates import Certificate, LoadedCertificate, parse_secret_name

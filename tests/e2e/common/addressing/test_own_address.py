@@ -1,7 +1,5 @@
 """Detection of the IP to advertise, in various network setups."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

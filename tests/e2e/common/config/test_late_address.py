@@ -1,7 +1,5 @@
 """A real node, in a network namespace, whose address appears or changes after the start."""
 
-from __future__ import annotations
-
 import re
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The real C library tells a DNS outage from a deleted name, whichever source nsswitch.conf lists last."""
 
-from __future__ import annotations
-
 import platform
 import subprocess
 import sys

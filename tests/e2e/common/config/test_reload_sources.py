@@ -1,7 +1,5 @@
 """A real node reloads a directory of settings files that use variables."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Warnings about arguments and settings: they neither corrupt the log nor hold up the start."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """`follow`, the library and `attach` find their node at its new address, and refuse another cluster."""
 
-from __future__ import annotations
-
 from gossip import Cluster
 from tests.support.polling import wait_until
 from tests.support.processes import GOSSIPD, HeadlessNode, Process, free_ports, settings

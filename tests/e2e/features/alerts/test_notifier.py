@@ -1,7 +1,5 @@
 """The notifier, in real processes and on a fake node: each outage causes one alert."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Nodes in separate network namespaces send one alert per outage, and it names the cause."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

@@ -1,7 +1,5 @@
 """The start-up state on real nodes: discovery, alerts, restarts and a node of version 0.5.1."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The bundled Prometheus and Grafana files, checked with promtool and against the metrics of a node."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil
@@ -189,7 +187,7 @@ class Prometheus:
             if error.code == 503:  # still starting
                 return None
             raise AssertionError(f"{fields}: {error.read().decode()}") from None
-        except (urllib.error.URLError, ConnectionError):
+        except urllib.error.URLError, ConnectionError:
             return None
 
     def value(self, query: str) -> float | None:

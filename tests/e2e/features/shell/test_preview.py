@@ -1,7 +1,5 @@
 """The menu that opens as you type, in a real terminal."""
 
-from __future__ import annotations
-
 import re
 import signal
 from contextlib import closing

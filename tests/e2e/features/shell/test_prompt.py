@@ -1,7 +1,5 @@
 """The shell in a real terminal: a pty with a terminal emulator."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

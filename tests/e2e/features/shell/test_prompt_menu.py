@@ -1,7 +1,5 @@
 """The prompt's menu, its search, its colours and its trace, in a real terminal."""
 
-from __future__ import annotations
-
 import re
 import signal
 from collections.abc import Iterator

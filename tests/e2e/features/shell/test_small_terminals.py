@@ -1,7 +1,5 @@
 """Every view of the shell in terminals of three sizes, attached to a cluster with a dead member."""
 
-from __future__ import annotations
-
 import re
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """A node keeps gossiping, and stops gracefully, while its shell cannot write."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

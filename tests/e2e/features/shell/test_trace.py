@@ -1,7 +1,5 @@
 """`trace` on a real node: in an attached shell and by `call`."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -1,7 +1,5 @@
 """`watch` in a real terminal, in a node's own shell and in an attached one."""
 
-from __future__ import annotations
-
 import re
 import signal
 import sys

@@ -1,7 +1,5 @@
 """The cluster page with many hosts, in a real browser: the order of rows, and the layout."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

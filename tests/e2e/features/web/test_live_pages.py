@@ -1,7 +1,5 @@
 """How both pages follow a real node, in a real browser: stale data, the URL, and the keyboard's focus."""
 
-from __future__ import annotations
-
 import re
 import signal
 from collections.abc import Iterator

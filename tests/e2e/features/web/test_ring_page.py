@@ -3,8 +3,6 @@
 The browser is Debian's `chromium`; without it these tests are skipped.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

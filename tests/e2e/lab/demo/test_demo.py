@@ -1,7 +1,5 @@
 """The demo cluster and single nodes in a real terminal: a pty with a terminal emulator."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re
@@ -37,7 +35,7 @@ from tests.support.terminal.emulator import Terminal
 
 CTRL_C, CTRL_D = "\x03", "\x04"
 AT = "[0-9:]{8} "  # the timestamp of a notification
-Open = Callable[..., Terminal]
+type Open = Callable[..., Terminal]
 
 
 @pytest.fixture

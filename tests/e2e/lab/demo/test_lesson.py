@@ -1,7 +1,5 @@
 """The lesson in a real browser: by mouse, by keyboard, and with the two keys of a presenter's remote."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """The lesson's JavaScript model reaches the same beliefs as simulated nodes, given the same queries."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """The lesson with real nodes, in a browser: the left cluster turns red, and the right one doesn't."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

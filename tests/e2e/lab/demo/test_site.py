@@ -1,7 +1,5 @@
 """The demo's web UI: its buttons inject faults, and it shows the resulting alerts."""
 
-from __future__ import annotations
-
 import re
 import time
 import urllib.request

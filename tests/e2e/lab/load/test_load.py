@@ -1,7 +1,5 @@
 """The load tester against real nodes and against faulty servers, and its validation of replies."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -1,7 +1,5 @@
 """The locustfile with a target that sometimes fails, and with invalid arguments."""
 
-from __future__ import annotations
-
 import csv
 import json
 import subprocess

@@ -4,8 +4,6 @@ In the sample logs, B is killed after its last line and cannot log that. A decla
 gracefully.
 """
 
-from __future__ import annotations
-
 import gzip
 import json
 import re

@@ -1,7 +1,5 @@
 """The node of docs/internals/READING.md is short, needs nothing but Python, and lives among real nodes."""
 
-from __future__ import annotations
-
 import ast
 import re
 import sys

@@ -1,7 +1,5 @@
 """Where simulations run: in one process or in several. `tests/outside/test_dask.py` has a Dask cluster."""
 
-from __future__ import annotations
-
 import os
 import sys
 from concurrent.futures import ThreadPoolExecutor

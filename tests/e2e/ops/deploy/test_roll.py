@@ -1,7 +1,5 @@
 """`gossipd roll`: order, safety checks and options. `make outside` tests it over ssh and with whole hosts."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -1,7 +1,5 @@
 """How `gossipd install` logs in to a host, and what it sends. `make outside` tests with whole hosts."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import pwd

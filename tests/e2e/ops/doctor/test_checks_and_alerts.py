@@ -1,7 +1,5 @@
 """`doctor` names what keeps a host out of service, or an alert from being delivered."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """`doctor` examines the settings files of the node in question, and no others."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The files of a real node: when it rotates its logs, and who can read them."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

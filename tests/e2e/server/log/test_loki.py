@@ -3,8 +3,6 @@
 logcli executes log queries. For metric queries it can only check the syntax.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

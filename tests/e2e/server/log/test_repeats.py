@@ -1,7 +1,5 @@
 """A real node that is flooded with one fault logs a few lines, and one line that counts the rest."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

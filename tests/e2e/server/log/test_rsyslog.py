@@ -1,7 +1,5 @@
 """A real rsyslogd with the shipped configuration receives every event, despite stops, kills and restarts."""
 
-from __future__ import annotations
-
 import json
 import signal
 from collections.abc import Iterator

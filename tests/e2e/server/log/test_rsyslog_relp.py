@@ -1,7 +1,5 @@
 """A real rsyslogd with the shipped configuration acknowledges events over RELP, with and without TLS."""
 
-from __future__ import annotations
-
 import json
 import signal
 from contextlib import closing

@@ -1,7 +1,5 @@
 """After `kill -9`, the next start ships the spooled events, and no line is partial."""
 
-from __future__ import annotations
-
 import json
 import os
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A node's standard streams: readers that stall, the console format, and systemd's journal."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

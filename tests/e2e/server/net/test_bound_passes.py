@@ -1,7 +1,5 @@
 """Real nodes with passes that bind a name and tags, beside a node whose code ignores its pass."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The certificates that docs/SECURITY.md creates are accepted by other TLS implementations too."""
 
-from __future__ import annotations
-
 import re
 import ssl
 import subprocess

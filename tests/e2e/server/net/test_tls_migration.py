@@ -1,7 +1,5 @@
 """Real nodes with TLS: migrating a running cluster, and starts that must fail."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

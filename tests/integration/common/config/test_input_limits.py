@@ -1,7 +1,5 @@
 """User input has documented size limits, and takes linear time up to those limits."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

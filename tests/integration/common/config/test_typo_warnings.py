@@ -1,7 +1,5 @@
 """Valid but probably mistyped input is reported where it matters: at startup, and when nothing matches."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip import Cluster

@@ -1,7 +1,5 @@
 """The end of a drain reads as such in notices, the history and the web UI, and never as a recovery."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.common.presentation.timeline import build_timeline

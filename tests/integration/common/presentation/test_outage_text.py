@@ -1,7 +1,5 @@
 """An outage is described consistently in alerts, the web UI and the shell."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from itertools import count

@@ -1,7 +1,5 @@
 """Consul's catalog API on real daemons: errors, indexes and blocking queries."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

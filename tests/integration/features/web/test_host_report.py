@@ -1,7 +1,5 @@
 """The strip of a host's last day, from its history and its current condition."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core.views.models import HistoryEntry, MemberReport, MemberView

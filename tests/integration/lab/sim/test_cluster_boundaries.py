@@ -1,7 +1,5 @@
 """Two unnamed clusters stay apart unless a seed connects them, and one cluster always finds itself again."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

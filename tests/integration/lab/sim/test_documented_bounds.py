@@ -4,8 +4,6 @@ Most tests run whole simulated clusters, and observe only the requests, stream l
 honest nodes. Each also checks that its attack had an effect, so that a bound cannot hold by accident.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from functools import partial
 from itertools import count, pairwise

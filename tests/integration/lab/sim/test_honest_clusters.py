@@ -1,7 +1,5 @@
 """The properties of the honest search in situations that once went wrong. `make search` looks for more."""
 
-from __future__ import annotations
-
 import pytest
 
 from tools.search.honest.cluster import HonestCluster

@@ -1,7 +1,5 @@
 """`install` leaves the choice of the IP to the node."""
 
-from __future__ import annotations
-
 from argparse import Namespace
 from pathlib import Path
 

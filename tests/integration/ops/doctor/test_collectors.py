@@ -1,7 +1,5 @@
 """Before a start, `doctor` connects to each log collector, and sends nothing."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from pathlib import Path

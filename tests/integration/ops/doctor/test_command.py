@@ -1,7 +1,5 @@
 """`gossipd doctor`: its findings and remedies for running and planned nodes."""
 
-from __future__ import annotations
-
 import json
 import socket
 import time
@@ -38,7 +36,7 @@ from tests.support.peers import FakePeer, free_addresses
 from tests.support.processes import HOST, HeadlessNode, Spawn, free_ports, settings
 from tests.support.tls import TlsParty, running_tls_listener, write_tls_files
 
-Capture = pytest.CaptureFixture[str]
+type Capture = pytest.CaptureFixture[str]
 FAR = "node.listen=192.0.2.1:5001"  # reserved for documentation; only the `address` check fails
 
 

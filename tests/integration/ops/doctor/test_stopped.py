@@ -1,7 +1,5 @@
 """`doctor` fails if a node should be running and is not, and passes before the first start."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.cli.main import main

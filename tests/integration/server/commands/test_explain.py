@@ -1,7 +1,5 @@
 """Test `explain` and `history`: member reports and provenance logs."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

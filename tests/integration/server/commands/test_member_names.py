@@ -1,7 +1,5 @@
 """Test member names: their use in place of addresses, and name conflicts."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 

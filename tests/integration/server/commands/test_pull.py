@@ -1,7 +1,5 @@
 """Test that the command `pull` gives each line the same verdict as the node does, for any input."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A lasting failure is listed from its first event until its cause ends."""
 
-from __future__ import annotations
-
 import errno
 import json
 from pathlib import Path

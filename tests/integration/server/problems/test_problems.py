@@ -1,7 +1,5 @@
 """Each kind of problem appears alike in `status`, `doctor`, /readyz, the web UI and the metrics."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """An alert agrees with what the web UI and the shell of any node show at that moment."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.alerts.simulated_cluster import AlertingCluster

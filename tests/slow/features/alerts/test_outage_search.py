@@ -1,7 +1,5 @@
 """In random outage scenarios, every alert is true and is sent once."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.features.alerts.incidents import IncidentTracker

@@ -1,7 +1,5 @@
 """Every failure alert gets one recovery alert, whatever happens to the host in between."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.alerts.outage_search import Step, run_steps

@@ -1,7 +1,5 @@
 """Alerts, history and problems follow a host, not its address; and a snapshot alone causes no alert."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core.host import DisplacedHost

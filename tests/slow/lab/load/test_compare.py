@@ -1,7 +1,5 @@
 """`load --against` distinguishes real changes from noise."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

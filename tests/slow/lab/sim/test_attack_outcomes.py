@@ -1,7 +1,5 @@
 """What attacks achieve in the simulator: no false entries with `verify`, and many with `hearsay`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

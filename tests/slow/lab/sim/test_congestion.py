@@ -1,7 +1,5 @@
 """Congestion control in the simulator: under a CPU limit, across distance, and with malicious members."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from math import inf

@@ -1,7 +1,5 @@
 """The simulator's checkers catch broken nodes, and its meters count what happened."""
 
-from __future__ import annotations
-
 import inspect
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Literal

@@ -1,7 +1,5 @@
 """Simulated clusters meet the protocol's targets for dissemination, failure detection and idle traffic."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import islice, pairwise
 

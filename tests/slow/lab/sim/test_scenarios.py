@@ -1,7 +1,5 @@
 """Scenario files, the command line of the simulator, and that a seed decides everything."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """A student's node in the simulator. That of READING.md passes, that of SIMULATION.md fails."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable
@@ -14,7 +12,7 @@ from gossip.lab.sim.student.node import STUDENT_ADDRESS
 from tests.e2e.lab.sim.test_reading import program
 from tests.support.processes import ROOT
 
-Play = Callable[..., tuple[int, str]]
+type Play = Callable[..., tuple[int, str]]
 
 PAGE = (ROOT / "docs" / "internals" / "SIMULATION.md").read_text("utf-8")
 (NAIVE,) = re.findall(r"^```python\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)

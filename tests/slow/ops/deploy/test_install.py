@@ -1,7 +1,5 @@
 """`gossipd install`: resources and settings on their own, then real installs into a directory (`--root`)."""
 
-from __future__ import annotations
-
 import io
 import os
 import re

@@ -1,7 +1,5 @@
 """Smoke tests of each benchmark, and tests of the result tables."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

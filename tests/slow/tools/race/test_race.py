@@ -1,7 +1,5 @@
 """The comparison benchmark: result tables, and short runs with real nodes."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

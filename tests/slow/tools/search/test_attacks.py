@@ -1,7 +1,5 @@
 """The fuzzing search finds no violation in the real core, and does find violations that are planted."""
 
-from __future__ import annotations
-
 import re
 from math import inf
 from random import Random

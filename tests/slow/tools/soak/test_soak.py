@@ -1,7 +1,5 @@
 """The soak test: short runs with real nodes that pass, fail or are interrupted, and the verdict's rules."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

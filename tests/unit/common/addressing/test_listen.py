@@ -1,7 +1,5 @@
 """`node.listen` as a port, an interface or a network, from every source."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

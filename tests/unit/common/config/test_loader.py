@@ -1,7 +1,5 @@
 """Settings: reference.toml, the shipped settings file, and the precedence of sources."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

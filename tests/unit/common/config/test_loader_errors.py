@@ -1,7 +1,5 @@
 """One helpful line for every mistake in the settings."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The settings of named services."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.common.config.checks import parse_fallback_check

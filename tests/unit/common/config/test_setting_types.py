@@ -1,7 +1,5 @@
 """Unambiguous human spellings of values are normalized."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

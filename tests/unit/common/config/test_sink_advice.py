@@ -1,7 +1,5 @@
 """Advice about a sink's URL works when it is followed literally, and reveals no secret."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Parsing of `log.sinks`, and the one-line error for each invalid URL."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

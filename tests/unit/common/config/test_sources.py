@@ -1,7 +1,5 @@
 """Several settings files, environment variables, and the origin of each value."""
 
-from __future__ import annotations
-
 import os
 import socket
 from pathlib import Path
@@ -15,7 +13,7 @@ from gossip.core.redaction import format_setting
 from gossip.server.problems.security import find_exposed_keys
 from tests.support.config_helpers import error_of
 
-Capture = pytest.CaptureFixture[str]
+type Capture = pytest.CaptureFixture[str]
 
 
 @pytest.fixture(autouse=True)

@@ -1,7 +1,5 @@
 """The hint for an unknown setting names the one that was meant, or none."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.common.config.loader import SETTINGS, ConfigError, load_settings

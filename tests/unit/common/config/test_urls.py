@@ -1,7 +1,5 @@
 """Typed or pasted URLs either work as in a browser, or are rejected with the expected form."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

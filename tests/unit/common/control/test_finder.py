@@ -1,7 +1,5 @@
 """Which node a long-lived client connects to after it has lost its own."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 from types import SimpleNamespace

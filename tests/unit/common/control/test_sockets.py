@@ -1,7 +1,5 @@
 """Test the creation and discovery of control sockets: permissions, stale sockets, and ambiguity."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import re

@@ -1,7 +1,5 @@
 """The table of subcommands."""
 
-from __future__ import annotations
-
 import ast
 
 from gossip.common.usage.subcommands import SUBCOMMANDS

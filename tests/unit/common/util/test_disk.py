@@ -1,7 +1,5 @@
 """The limit on calls to a file system."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import threading

@@ -1,7 +1,5 @@
 """Passwords are redacted from program output, and nothing else is. The samples come from real programs."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.common.util import password_redaction

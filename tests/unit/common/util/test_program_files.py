@@ -1,7 +1,5 @@
 """The bundled files: the names by which `gossipd files` finds them, and how messages refer to them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

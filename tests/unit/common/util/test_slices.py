@@ -1,7 +1,5 @@
 """Test time slicing: long listings yield to other greenlets, but only where that is enabled."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import gevent

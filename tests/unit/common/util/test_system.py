@@ -1,7 +1,5 @@
 """Socket features differ between systems; an option that is only an optimisation may fail."""
 
-from __future__ import annotations
-
 import errno
 import socket
 

@@ -1,7 +1,5 @@
 """Terminal output works for any text, in any locale, and after the reader has exited."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """Text files read the same however they were saved; otherwise the error names the cause."""
 
-from __future__ import annotations
-
 import gzip
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Logs and pipes are read line by line, in bounded memory."""
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import lzma

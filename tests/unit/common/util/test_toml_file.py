@@ -1,7 +1,5 @@
 """Common TOML syntax errors get a hint."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

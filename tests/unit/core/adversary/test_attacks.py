@@ -1,7 +1,5 @@
 """What each attack sends, as the real parsers read it."""
 
-from __future__ import annotations
-
 from itertools import islice, pairwise
 
 import pytest

@@ -1,7 +1,5 @@
 """Switching attacks on and off, and when a node refuses to."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

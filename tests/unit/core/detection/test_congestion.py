@@ -1,7 +1,5 @@
 """The congestion window, and what a node does when its requests are shed."""
 
-from __future__ import annotations
-
 from itertools import cycle, pairwise
 from math import inf
 from random import Random

@@ -1,7 +1,5 @@
 """The failure detector judges by this node's own probes, never by peers' claims."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Indirect probes: only a fresh ack from the target ends a suspicion, and one ack serves all probers."""
 
-from __future__ import annotations
-
 from itertools import count
 
 import pytest

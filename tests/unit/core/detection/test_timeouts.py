@@ -1,7 +1,5 @@
 """Adaptive timeouts follow current round-trip times."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """With TLS, anti-entropy compares digests on streams, and opens a request only if they differ."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core.effects import CloseStream, Output

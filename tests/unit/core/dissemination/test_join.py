@@ -1,7 +1,5 @@
 """Joining: which addresses of `node.join` are pulled, and when they are tried again."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core.effects import Output, ResolveJoinNames

@@ -1,7 +1,5 @@
 """Which nodes count as part of their cluster, depending on who is whose seed."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

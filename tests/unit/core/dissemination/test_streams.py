@@ -1,7 +1,5 @@
 """The stream overlay and broadcast: whom a node dials, whom it accepts, and what it forwards."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core import events as ev

@@ -1,7 +1,5 @@
 """Another node answers at a member's address: a node of another cluster, or another member."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core import events as ev

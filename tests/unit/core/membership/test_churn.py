@@ -1,7 +1,5 @@
 """Churn: what is logged, what pull replies say about departed members, and how often they are retried."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """`gossip.allow`: a node outside its networks is never a member, and no hearsay leads to it."""
 
-from __future__ import annotations
-
 import ipaddress
 
 from hypothesis import given

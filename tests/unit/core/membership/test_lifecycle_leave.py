@@ -1,7 +1,5 @@
 """Leaving: a leave record removes a member at once, and only the member can sign one."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core import events as ev

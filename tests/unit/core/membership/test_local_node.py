@@ -1,7 +1,5 @@
 """The local record: no old record supersedes a later one, despite clock jumps and restored backups."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 import pytest

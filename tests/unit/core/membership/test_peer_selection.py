@@ -1,7 +1,5 @@
 """Randomised round-robin selection of peers, with fairness between networks."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

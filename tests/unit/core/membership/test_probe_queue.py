@@ -1,7 +1,5 @@
 """The probe queue: no probe is missed, and no flood delays or displaces other flows."""
 
-from __future__ import annotations
-
 from math import inf
 from random import Random
 

@@ -1,7 +1,5 @@
 """Strikes and false hints: how they are counted, then what a node does about them."""
 
-from __future__ import annotations
-
 from gossip.core import events as ev
 from gossip.core.effects import Output
 from gossip.core.events import RequestPurpose

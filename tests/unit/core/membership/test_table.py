@@ -1,7 +1,5 @@
 """The member table, and its rendering for legacy peers that read only the beginning."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

@@ -1,7 +1,5 @@
 """Tombstones and their retries, and what creates and removes them (PROTOCOL.md, section 4)."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from random import Random
 

@@ -1,7 +1,5 @@
 """Tracking the spread of the latest change: a member counts only on evidence that it has the change."""
 
-from __future__ import annotations
-
 from gossip.core.effects import Instant, Output
 from gossip.core.events import OwnStateSet, StateChanged
 from gossip.core.membership.table import MemberTable

@@ -1,7 +1,5 @@
 """The membership history, its wording, and the grouping of lost hosts."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The views of members and tombstones: status, name, tags, and the source of the last record."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core import events as ev

@@ -1,7 +1,5 @@
 """The audit trail of an address: bounded in size, derived from events, and shown by `explain`."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Parsing, formatting and ordering of addresses."""
 
-from __future__ import annotations
-
 import ipaddress
 
 import pytest

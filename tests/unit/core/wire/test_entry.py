@@ -1,7 +1,5 @@
 """The order and encoding of legacy entries."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 import pytest

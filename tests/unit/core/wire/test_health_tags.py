@@ -1,7 +1,5 @@
 """Health tags carry as much about failing checks as fits into a record."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import pytest

@@ -1,7 +1,5 @@
 """Reading replies in chunks, and decoding the legacy table from untrusted bytes."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Protocol messages: each parses back to what was encoded, and garbage parses as none of them."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Malformed fields of the protocol messages are refused, and never raise."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core.user_messages import parse_user_message

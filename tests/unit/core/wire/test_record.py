@@ -1,7 +1,5 @@
 """Records: signed lines that cannot be altered, forged or replayed in another cluster."""
 
-from __future__ import annotations
-
 from hypothesis import example, given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Every size limit of the wire format, at the last size that passes and the first that does not."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core.user_messages import MAX_MESSAGE_BYTES, MAX_TEXT_BYTES, parse_user_message

@@ -1,7 +1,5 @@
 """Delivery of alerts to webhooks, ntfy and programs, and the redaction of their secrets."""
 
-from __future__ import annotations
-
 import json
 import socket
 import time

@@ -1,7 +1,5 @@
 """Fakes of chat services that cannot run locally. Each accepts only what its documentation allows."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """The option `#header=NAME:VALUE` of a webhook is sent, and never shown."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

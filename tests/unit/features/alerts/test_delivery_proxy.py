@@ -1,7 +1,5 @@
 """HTTPS alerts go through the environment's proxy; all other requests connect directly."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The text of alerts: it names the cause, fits the size limits, and escapes members' names."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from unittest.mock import patch

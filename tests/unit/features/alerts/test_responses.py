@@ -1,7 +1,5 @@
 """A failed delivery names its stage and the receiver's explanation, and never the webhook's key."""
 
-from __future__ import annotations
-
 import socket
 from urllib.parse import quote
 

@@ -1,7 +1,5 @@
 """Which node sends an alert, and when: many schedulers in simulated time, with seeded randomness."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 
@@ -17,7 +15,7 @@ from tests.support.alerts.scheduler_cluster import SchedulerCluster
 
 OWN, LIAR, OTHER = (Address(f"10.0.0.{number}", 5001) for number in (1, 2, 3))
 
-Scenario = Callable[[SchedulerCluster], object]
+type Scenario = Callable[[SchedulerCluster], object]
 
 
 def run_with_seeds(scenario: Scenario, until: float = 140.0, size: int = 12) -> list[list[str]]:

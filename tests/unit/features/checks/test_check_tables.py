@@ -1,7 +1,5 @@
 """Health checks as tables: their settings, thresholds and scopes, and where a scope is shown."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Health checks: their definitions, their results, and how the results spread to other members."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The TLS options of an HTTPS health check, against a server with a certificate for its public name."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer

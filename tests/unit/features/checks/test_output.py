@@ -1,7 +1,5 @@
 """The reason of an `exec:` check keeps the cause, and omits performance data and passwords."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 
@@ -12,7 +10,7 @@ from gossip.features.checks.output import OUTPUT_BYTES
 from gossip.features.checks.runner import run_check
 from tests.support.processes import DEADLINE_S
 
-ReasonOf = Callable[[str], str]
+type ReasonOf = Callable[[str], str]
 SHORT_CAUSE = "DB CRITICAL: 98 of 100 used"
 LONG_CAUSE = "DB CRITICAL: the connection pool of the database shop is full, 98 of 100 used"
 

@@ -1,7 +1,5 @@
 """A Nagios plugin's WARNING passes, while an ordinary program's status 1 fails."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.common.config.checks import parse_check

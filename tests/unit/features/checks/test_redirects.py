@@ -1,7 +1,5 @@
 """An HTTP check follows redirects on its own host, and judges the last response."""
 
-from __future__ import annotations
-
 import json
 from contextlib import ExitStack, closing
 

@@ -1,7 +1,5 @@
 """The method and headers of an HTTP check, and that a header's value stays secret."""
 
-from __future__ import annotations
-
 import pytest
 from gevent.pywsgi import WSGIServer
 from gevent.server import StreamServer

@@ -1,7 +1,5 @@
 """Hints about systemd's sandbox. tests/outside/test_health.py tries the real one and its overrides."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

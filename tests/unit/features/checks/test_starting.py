@@ -1,7 +1,5 @@
 """The start-up state: when a check is starting, how that is announced, and who leaves the host out."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from time import monotonic

@@ -1,7 +1,5 @@
 """Hooks: when they run, what they receive, and isolation from faulty programs and malicious members."""
 
-from __future__ import annotations
-
 import json
 import resource
 import subprocess

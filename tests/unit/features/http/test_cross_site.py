@@ -1,7 +1,5 @@
 """Protection against DNS rebinding and cross-site requests, which must not affect other clients."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.features.http.cross_site import reject_cross_site

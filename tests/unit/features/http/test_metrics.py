@@ -1,7 +1,5 @@
 """Metrics: what each event counts, what a scrape returns, and that peers cannot create new series."""
 
-from __future__ import annotations
-
 import errno
 import re
 import time

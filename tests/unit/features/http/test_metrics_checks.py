@@ -1,7 +1,5 @@
 """The gauges for health checks, and for the members that are out of service."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

@@ -1,7 +1,5 @@
 """The monitoring endpoints, and their responses to invalid requests."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """The HTTP server on loopback: valid, malformed and slow requests, and crashing handlers."""
 
-from __future__ import annotations
-
 import errno
 import json
 from collections.abc import Callable, Iterator
@@ -32,7 +30,7 @@ from tests.support.processes import HOST, HeadlessNode, free_ports, starting
 pytestmark = ON_LOOPBACK
 LONG = b"GET /long HTTP/1.1\r\n\r\n"
 GET = b"GET /x?y=1 HTTP/1.1\r\nHost: x\r\nAccept: some/thing\r\n\r\n"
-Answer = Callable[[str, str, str, str], HttpResponse]
+type Answer = Callable[[str, str, str, str], HttpResponse]
 
 
 def echo(method: str, path: str, query: str, accept: str) -> HttpResponse:

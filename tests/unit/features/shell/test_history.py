@@ -1,7 +1,5 @@
 """The history file: no credentials, a size limit, and no waiting for the file."""
 
-from __future__ import annotations
-
 import fcntl
 from pathlib import Path
 

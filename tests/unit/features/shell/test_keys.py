@@ -1,7 +1,5 @@
 """Test vi mode, which `shell.keys` or ~/.inputrc selects."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Test wrapping and narrowing of output for narrow terminals."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

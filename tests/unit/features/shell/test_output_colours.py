@@ -1,7 +1,5 @@
 """Test line kinds, their styles, and when colours are disabled."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core import events

@@ -1,7 +1,5 @@
 """The shell without a terminal: commands from a pipe or a file."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The cost of the menu that opens as you type."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from unittest.mock import Mock
 

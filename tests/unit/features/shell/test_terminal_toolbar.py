@@ -1,7 +1,5 @@
 """Test the toolbar on a terminal whose cursor position reports arrive late."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 

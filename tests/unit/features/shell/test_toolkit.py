@@ -3,8 +3,6 @@
 If a test here fails after an upgrade of prompt_toolkit, adapt the function of the adapter that it calls.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import re

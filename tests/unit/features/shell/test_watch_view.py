@@ -1,7 +1,5 @@
 """Test the rendering of `watch` for screens of any size, without a terminal."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """The live web UI without a browser: routing, security headers, and the event streams."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The load tester's clients end each pull with a reply or a named error, with and without TLS."""
 
-from __future__ import annotations
-
 import socket
 from random import Random
 

@@ -1,7 +1,5 @@
 """Property tests that compare the histogram with exact results from sorted lists."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """The load tester's argument validation, distribution of clients, and report."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

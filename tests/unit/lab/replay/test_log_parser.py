@@ -1,7 +1,5 @@
 """`replay` finds events in the output of programs that forward logs."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 

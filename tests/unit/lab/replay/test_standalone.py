@@ -1,7 +1,5 @@
 """A standalone page is served only under a secret URL, because the log in it may be confidential."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Connections cost the round trips and the CPU time that they cost real processes."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """The simulated network, clocks and connections obey the same limits as real ones."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import repeat
 from random import Random

@@ -1,7 +1,5 @@
 """The scorecard: aggregating runs into cells, evaluating targets, formatting, and a small end-to-end run."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -1,7 +1,5 @@
 """Simulated streams behave like TCP connections between real daemons."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

@@ -1,7 +1,5 @@
 """How parallel work on hosts reacts to signals."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -1,7 +1,5 @@
 """The names and routes under which members reach Ansible and ssh, and the completeness of their list."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """What a rolling deploy requires of a host before and after the command."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """The lock that gives a host to one rolling deploy. Each session is a process, as it is on a host."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

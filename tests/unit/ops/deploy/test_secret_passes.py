@@ -1,7 +1,5 @@
 """`install --secret` over ssh: a host with a pass never gets the secret, or a pass for others."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any

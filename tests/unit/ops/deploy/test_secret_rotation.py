@@ -1,7 +1,5 @@
 """`gossipd secret --rotate` with failing fake hosts. `tests/outside/test_secret.py` uses real hosts."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

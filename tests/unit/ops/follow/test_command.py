@@ -1,7 +1,5 @@
 """`gossipd follow`: when it writes the file and runs the command, with scripted and real nodes."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The templates of `gossipd follow`: their output, and that members cannot inject anything into it."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess
@@ -32,7 +30,7 @@ HOSTILE = (
     "#",
     "",
 )
-Render = Callable[..., str]
+type Render = Callable[..., str]
 
 
 def member(number: int, name: str | None = None, status: str = "ok", **tags: str) -> dict[str, Any]:

@@ -1,7 +1,5 @@
 """`gossipd follow --validate`: a rejected version neither stays in the file nor reaches `--exec`."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shlex

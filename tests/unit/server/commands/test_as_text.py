@@ -1,7 +1,5 @@
 """Test the text formatting of durations, tables, the toolbar and notices."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Test the commands `set` and `reload`: output, completion and errors."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The command `tags`."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Test completion: which suggestions appear, in which order, and with which descriptions."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.core.views.models import MemberView

@@ -1,7 +1,5 @@
 """Which typed lines continue on the next one. `test_piped.py` covers scripts."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.server.commands.continuation import find_typed_start

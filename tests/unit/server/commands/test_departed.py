@@ -1,7 +1,5 @@
 """Commands with many departed members: `members` folds them at a terminal, and `retire` selects them."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Test `event` and `ask`: the messages they send, and the streaming of query responses."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Test parsing and running command lines: output, errors, comments and help."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st

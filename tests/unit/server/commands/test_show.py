@@ -1,7 +1,5 @@
 """Listings: options, order, filters, and what `--json` prints."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Test `disagree`, which compares the members' views of which nodes are alive."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

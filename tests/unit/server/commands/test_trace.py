@@ -1,7 +1,5 @@
 """Test `trace`: which events concern an address, and their format as text and as JSON."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

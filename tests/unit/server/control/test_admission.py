@@ -1,7 +1,5 @@
 """The limits of the control socket: programs are refused with a reason, and the operator still gets in."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack, closing
 
 import pytest

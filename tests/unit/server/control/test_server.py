@@ -1,7 +1,5 @@
 """Test the control server: its responses, and its isolation from slow or malformed clients."""
 
-from __future__ import annotations
-
 import json
 import os
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """Concurrent `look` requests share an overview, but never one from before the request."""
 
-from __future__ import annotations
-
 import json
 
 import gevent

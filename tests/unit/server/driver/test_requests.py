@@ -1,7 +1,5 @@
 """Outbound requests: at most one is in flight to any peer."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import gevent

@@ -1,7 +1,5 @@
 """The catalogue of events: it is complete and documented, and the log matches its schema."""
 
-from __future__ import annotations
-
 import json
 import re
 from functools import cache

@@ -1,7 +1,5 @@
 """A lasting failure shows its latest cause, and causes that alternate do not flood the log."""
 
-from __future__ import annotations
-
 import errno
 import os
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Rules for the samples of collectors that the tests cannot install."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 

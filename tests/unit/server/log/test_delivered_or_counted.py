@@ -4,8 +4,6 @@ Each seed draws a history of bursts, restarts, and faults of the sink and of the
 and what the sink has received must account for everything. UDP promises nothing, so it is left out.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import json

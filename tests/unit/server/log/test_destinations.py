@@ -1,7 +1,5 @@
 """Log files rotate by size and age, and reopen on request, without losing or splitting a line."""
 
-from __future__ import annotations
-
 import json
 import os
 import resource

@@ -1,7 +1,5 @@
 """`gossipd events` finds events by ordinary words."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.cli.event_help import explain_events

@@ -1,7 +1,5 @@
 """A write that is slow is told from one that hangs."""
 
-from __future__ import annotations
-
 import gevent
 import pytest
 

@@ -1,7 +1,5 @@
 """The console format, and priorities for the journal."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

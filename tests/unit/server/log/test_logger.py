@@ -1,7 +1,5 @@
 """The format of log lines, level filtering, line numbers and summaries of repeats."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

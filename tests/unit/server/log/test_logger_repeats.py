@@ -1,7 +1,5 @@
 """Repeat suppression: which events are written or counted, and that a flood stays bounded."""
 
-from __future__ import annotations
-
 import json
 from math import inf
 from unittest.mock import Mock

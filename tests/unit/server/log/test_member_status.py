@@ -1,7 +1,5 @@
 """A death, a leave and a ban can be found in the log, and under their usual names in `gossipd events`."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.cli.event_help import explain_events

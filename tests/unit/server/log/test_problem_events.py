@@ -1,7 +1,5 @@
 """Every warning and error is declared to open a problem, or to be momentary."""
 
-from __future__ import annotations
-
 from gossip.server.log.catalogue import CATALOGUE
 from gossip.server.problems.listing import TOPICS
 from tests.support.log.problem_events import MOMENTARY_EVENTS, PROBLEM_EVENTS

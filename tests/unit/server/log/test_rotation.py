@@ -1,7 +1,5 @@
 """Rotation keeps a file's permissions, and nodes that share the file lose no events."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """A sink's option `level` replaces `log.level` and `log.levels` for that sink alone."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack

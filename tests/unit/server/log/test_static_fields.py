@@ -1,7 +1,5 @@
 """`[log.fields]`: its sources, its validation, and the lines that carry it."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

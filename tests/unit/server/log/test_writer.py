@@ -1,7 +1,5 @@
 """LogWriter keeps lines whole and in order, and never blocks, whatever the reader does."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import json

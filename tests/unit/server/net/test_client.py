@@ -1,7 +1,5 @@
 """Requests to misbehaving peers: whatever they do, a request ends in time and returns a value."""
 
-from __future__ import annotations
-
 import errno
 import os
 import resource

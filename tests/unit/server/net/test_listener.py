@@ -1,7 +1,5 @@
 """The listener against misbehaving clients: each affects only itself, and honest ones get the whole reply."""
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The listener under overload: too few descriptors or client slots, and many slow readers of a long table."""
 
-from __future__ import annotations
-
 import errno
 import os
 from contextlib import ExitStack, closing

@@ -1,7 +1,5 @@
 """Resolving the names in `node.join` while a name server is slow or down."""
 
-from __future__ import annotations
-
 import errno
 import socket
 import time

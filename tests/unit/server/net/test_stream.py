@@ -1,7 +1,5 @@
 """Streams on real sockets: lines in both directions, heartbeats, and misbehaving peers."""
 
-from __future__ import annotations
-
 import select
 import socket
 import time

@@ -1,7 +1,5 @@
 """Readiness: the conditions for liveness, readiness and a complete member list."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """The remedy for a seed that may have been given without its port."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.common.config.loader import load_settings

@@ -1,7 +1,5 @@
 """The generator of docs/COMMANDS.md."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The conversion of plain text to Markdown."""
 
-from __future__ import annotations
-
 import pytest
 
 from tools.reference.markdown import abridge, escape, render_text

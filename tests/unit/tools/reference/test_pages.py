@@ -1,7 +1,5 @@
 """The generated pages are up to date, and have every item that the code has."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from types import ModuleType

@@ -1,7 +1,5 @@
 """The honest search reports planted faults, excuses only the impossible, and replays what it finds."""
 
-from __future__ import annotations
-
 from ipaddress import ip_network
 from math import inf
 

@@ -1,7 +1,5 @@
 """Accuracy: no node declares a member dead that runs and can be reached."""
 
-from __future__ import annotations
-
 from gossip.core import events as ev
 from gossip.lab.sim.node import SimNode
 from tools.search.honest.checks.base import Check, Violation

@@ -1,7 +1,5 @@
 """Agreement: once the faults stop, nodes that list a running member have its current record."""
 
-from __future__ import annotations
-
 from gossip.lab.sim.node import SimNode
 from tools.search.honest.checks.base import Check, Violation
 from tools.search.honest.cluster import HonestCluster

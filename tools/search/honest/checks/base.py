@@ -1,7 +1,5 @@
 """What all checks share: violations, quiet periods, and what a node knows about its peers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import pairwise
 from typing import ClassVar, Literal, NamedTuple
@@ -15,7 +13,7 @@ RECOVERY_S = 30.0
 POLL_S = 1.0
 _RELAY_S = 2.0  # a new stream needs this long to carry an indirect probe and its ack
 
-PropertyName = Literal[
+type PropertyName = Literal[
     "accuracy", "completeness", "discovery", "recovery", "agreement", "blame", "idle cost", "overload"
 ]
 

@@ -1,7 +1,5 @@
 """Blame: a node does not mistake its own fault for a peer's, nor a peer's fault for its own."""
 
-from __future__ import annotations
-
 from math import inf
 
 from gossip.core import events as ev

@@ -4,8 +4,6 @@ The time counts from the stop, or from the observer's start if that is later, an
 paused. Nothing that the member did before extends it: no start, pause or refutation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Discovery: a member that is silent most of the time is not offered to clients."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from math import inf
 

@@ -1,7 +1,5 @@
 """Idle cost: once all faults have ended, traffic returns to the level of an idle cluster."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Overload: after a temporary shortage of CPU, requests stop failing and the cluster converges."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from gossip.core import events as ev

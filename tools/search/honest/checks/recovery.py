@@ -1,7 +1,5 @@
 """Recovery: once the faults stop, healthy nodes that can reach each other list each other."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from gossip.lab.sim.node import SimNode

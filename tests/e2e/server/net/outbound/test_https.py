@@ -1,7 +1,5 @@
 """HTTPS as deployed: a real node talks to a real HAProxy on port 443 that selects sites by SNI."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import closing, suppress
 from pathlib import Path

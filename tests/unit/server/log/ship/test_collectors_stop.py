@@ -1,7 +1,5 @@
 """What a node ships while it stops, and how long it waits for its collectors."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The formats in which log lines are shipped."""
 
-from __future__ import annotations
-
 import gzip
 import json
 

@@ -1,7 +1,5 @@
 """A TLS handshake that the collector ends gets the causes that are likely for that kind of ending."""
 
-from __future__ import annotations
-
 from contextlib import closing, suppress
 
 import pytest

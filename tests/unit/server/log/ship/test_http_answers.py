@@ -1,7 +1,5 @@
 """A 2xx answer to an HTTP sink is a delivery only if its body does not refuse the events."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import re

@@ -1,7 +1,5 @@
 """HTTP sinks: credentials, redirects, the proxy, and the options that a refusal names."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """OTLP/HTTP, checked against the official definitions in `opentelemetry-proto`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

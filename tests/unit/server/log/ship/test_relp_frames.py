@@ -1,7 +1,5 @@
 """The parser of RELP's frames."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

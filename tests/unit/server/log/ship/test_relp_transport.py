@@ -1,7 +1,5 @@
 """RELP sinks, against collectors that misbehave. tests/e2e/server/log/ has the tests with a real rsyslogd."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from time import monotonic
 

@@ -1,7 +1,5 @@
 """A TLS collector's closing reset confirms events only if that collector resets empty connections too."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from itertools import cycle

@@ -1,7 +1,5 @@
 """HTTP shipping loses nothing when a collector is down, slow, resets, rejects or drops half a batch."""
 
-from __future__ import annotations
-
 import gc
 import time
 from collections.abc import Iterator

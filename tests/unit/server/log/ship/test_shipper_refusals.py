@@ -1,7 +1,5 @@
 """A poison event goes to the dead-letter file, and all others arrive once. An outage loses nothing."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import socket
@@ -26,7 +24,7 @@ from tests.support.processes import HOST
 
 pytestmark = pytest.mark.filterwarnings("error::ResourceWarning")
 RESET = 0
-Judge = Callable[[list[dict[str, Any]]], int]
+type Judge = Callable[[list[dict[str, Any]]], int]
 
 
 class ScriptedCollector:

@@ -1,7 +1,5 @@
 """The spool returns complete lines in order, however the writing process ended, and is bounded in size."""
 
-from __future__ import annotations
-
 import errno
 import os
 import resource

@@ -1,7 +1,5 @@
 """When a node's IP changes, its unsent events move to the new spool, even if that is not empty."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from gossip.common.config.sinks import parse_sink

@@ -1,7 +1,5 @@
 """TCP sinks count a batch as delivered only after connections have stayed open for a while."""
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Malicious or broken HTTP responses end as a failure or a success, in bounded time and memory."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

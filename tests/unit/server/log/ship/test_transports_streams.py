@@ -1,7 +1,5 @@
 """Shipping over TCP and UDP. A batch counts as delivered once it is read, which TCP does not report."""
 
-from __future__ import annotations
-
 import re
 import select
 import socket

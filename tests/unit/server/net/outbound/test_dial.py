@@ -1,7 +1,5 @@
 """Racing the addresses of a name."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress

@@ -1,7 +1,5 @@
 """The HTTP client: stages of failure, TLS options, proxies, redirects and the reuse of connections."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

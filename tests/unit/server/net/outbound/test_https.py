@@ -1,7 +1,5 @@
 """The TLS contexts for third-party servers."""
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """An overloaded TLS listener serves streams first and members early, and sheds the other clients."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from pathlib import Path

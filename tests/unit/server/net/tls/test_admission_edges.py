@@ -1,7 +1,5 @@
 """The order in which waiting clients begin their handshakes, and how a slot is freed for them."""
 
-from __future__ import annotations
-
 import gevent
 import pytest
 from gevent.event import Event

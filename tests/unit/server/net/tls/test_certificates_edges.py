@@ -1,7 +1,5 @@
 """The rules that read a verified certificate: its dates, its wildcard, its secret and its DNS names."""
 
-from __future__ import annotations
-
 import socket
 from datetime import timedelta
 

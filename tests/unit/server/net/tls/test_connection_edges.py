@@ -1,7 +1,5 @@
 """One connection between two policies, without a listener: its deadline, its limits and its end."""
 
-from __future__ import annotations
-
 import time
 from time import monotonic
 

@@ -1,7 +1,5 @@
 """Each TLS reason for which a pull fails, and that its detail tells the operator what to do."""
 
-from __future__ import annotations
-
 import re
 import socket
 import ssl

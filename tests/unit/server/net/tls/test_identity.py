@@ -1,7 +1,5 @@
 """The certificate, key and CA files: errors at start-up, reloading, and expiry warnings."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta

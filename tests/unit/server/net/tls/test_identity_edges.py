@@ -1,7 +1,5 @@
 """Which CAs a node trusts during a key rotation, and which contexts and certificates it builds."""
 
-from __future__ import annotations
-
 import ssl
 
 import pytest

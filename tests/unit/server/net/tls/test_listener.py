@@ -1,7 +1,5 @@
 """Each reason for which a TLS client is rejected, what it receives, and that it delays no other client."""
 
-from __future__ import annotations
-
 import re
 import ssl
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A certificate is described alike from a file and from a handshake; malformed input is refused."""
 
-from __future__ import annotations
-
 import ssl
 from datetime import UTC, datetime
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """Requests over TLS, plain text alongside it, and the choice of transport for a peer."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import time

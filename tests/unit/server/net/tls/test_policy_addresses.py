@@ -1,7 +1,5 @@
 """At which addresses a certificate is valid: only the holder of the cluster secret may be anywhere."""
 
-from __future__ import annotations
-
 from gevent.event import AsyncResult
 from msgspec.structs import replace
 

@@ -1,7 +1,5 @@
 """Renewed files are loaded without a reload: in time, only when complete, and without needless work."""
 
-from __future__ import annotations
-
 import errno
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`tls.crl`: revoked peers are refused and disconnected, and unusable or expired lists are reported."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """Which CRLs are complete enough to use, and when one has expired."""
 
-from __future__ import annotations
-
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding

@@ -1,7 +1,5 @@
 """Cluster secrets and passes: as text, as certificates, and between two nodes."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path
