@@ -23,7 +23,7 @@ from tests.support.polling import DEADLINE_S, wait_until
 from tests.support.ports import reserve_ports
 
 WAIT_TIMEOUT_S = DEADLINE_S
-type Behaviour = Callable[[socket.socket, "FakePeer"], None]
+type Behaviour = Callable[[socket.socket, FakePeer], None]
 
 # For every module whose tests open sockets.
 ON_LOOPBACK = [

@@ -6,8 +6,9 @@ Each class, method and property has one entry. Parameter types and examples are 
 import dataclasses
 import inspect
 import re
+from annotationlib import Format, get_annotations
 from collections.abc import Callable, Iterator
-from typing import Any, Final, get_overloads
+from typing import Any, Final, Generic, get_overloads
 
 import gossip
 from gossip import aio, testing
@@ -105,7 +106,9 @@ def _format_class(cls: type) -> list[str]:
         return [f"{cls.__name__}({_format_parameters(vars(cls)['__init__'])})"]
     if dataclasses.is_dataclass(cls) and (fields := dataclasses.fields(cls)):
         return [f"{cls.__name__}({', '.join(field.name for field in fields)})"]
-    bases = [each.__name__ for each in cls.__bases__ if each is not object and each.__name__[0] != "_"]
+    bases = [
+        each.__name__ for each in cls.__bases__ if each not in (object, Generic) and each.__name__[0] != "_"
+    ]
     return [f"class {cls.__name__}({', '.join(bases)})"] if bases else []
 
 
@@ -114,7 +117,7 @@ def _render_attribute(value: Any) -> list[str]:
     function: Any = value.fget if isinstance(value, property) else inspect.unwrap(value)
     docstring = inspect.getdoc(function) or ""
     if isinstance(value, property):
-        return _render_entry([function.__annotations__["return"]], docstring)
+        return _render_entry([_format_result(function)], docstring)
     name = function.__name__
     if isinstance(value, classmethod):
         name = function.__qualname__
@@ -123,16 +126,21 @@ def _render_attribute(value: Any) -> list[str]:
     signatures = []
     for variant in get_overloads(function) or [function]:
         call = f"{name}({_format_parameters(variant)})"
-        result = variant.__annotations__["return"]
+        result = _format_result(variant)
         signatures.append(call if result == "None" else f"{call} -> {result}")
     return _render_entry(signatures, docstring)
+
+
+def _format_result(function: Callable[..., object]) -> str:
+    """Return a function's return type as the source spells it."""
+    return get_annotations(function, format=Format.STRING)["return"]
 
 
 def _format_parameters(function: Callable[..., object]) -> str:
     """Return a function's parameters with their defaults, `/` and `*`, but without `self` or `cls`."""
     parts: list[str] = []
     previous = None
-    for each in inspect.signature(function).parameters.values():
+    for each in inspect.signature(function, annotation_format=Format.STRING).parameters.values():
         if each.name in ("self", "cls"):
             continue
         if each.kind is each.KEYWORD_ONLY and previous not in (each.KEYWORD_ONLY, each.VAR_POSITIONAL):

@@ -182,7 +182,9 @@ class CommandLineParser(argparse.ArgumentParser):
     def print_help(self, file: Any = None) -> None:
         terminal.print_lines_to(file or sys.stdout, [self.format_help().removesuffix("\n")])
 
-    def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
+    def parse_known_args(  # type: ignore[override]
+        self, args: Any = None, namespace: Any = None
+    ) -> tuple[argparse.Namespace, list[str]]:
         """Parse as argparse does, but first reject known options that are written with the wrong dashes."""
         words = sys.argv[1:] if args is None else list(args)
         names = {option.removeprefix("--") for option in self.option_strings}
@@ -194,7 +196,6 @@ class CommandLineParser(argparse.ArgumentParser):
     def parse_args(self, args: Any = None, namespace: Any = None) -> argparse.Namespace:  # type: ignore[override]
         """Parse as argparse does, but suggest a replacement for an unknown option."""
         words = sys.argv[1:] if args is None else list(args)
-        found: argparse.Namespace
         found, unknown = self.parse_known_args(words, namespace)
         if unknown:
             for word in unknown:

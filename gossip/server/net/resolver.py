@@ -23,7 +23,7 @@ from gossip.server.net.name_service import is_hidden_outage
 _LOOKUP_SLOTS = BoundedSemaphore(8)  # gevent's pool has ten threads, and other work needs some too
 _NO_SUCH_NAME = frozenset({socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)})
 _DEFAULT_WAIT_S = 0.2  # most name servers answer within this time
-_getaddrinfo = get_original("socket", "getaddrinfo")
+_getaddrinfo: Callable[..., list[Any]] = get_original("socket", "getaddrinfo")
 
 
 class SharedLookups:
