@@ -25,19 +25,23 @@
 # make churn  simulate a week of autoscaling; fails unless memory, requests and the log level off (long; ARGS="--days 3 --per-day 200")
 # make scorecard  simulate every attack with several shares of liars; writes the worst results to docs/internals/ATTACKS.md (long; ARGS="--nodes 20")
 # make race   compare gossipd with kinship and Serf: real processes, default settings (an hour; ARGS="--nodes 20 --start 0" or "--only-mass-start")
-# make deb    build a Debian package in dist/ for this host's release and architecture; it installs without a package index
+# make deb    build a Debian package in dist/ for this host's release, architecture and Python (DEB_PYTHON=/path/to/python chooses another)
 # make outside  test against real systemd, ssh, alert receivers, collectors and web servers (as root; ARGS="-m 'not long'" omits the slowest)
 # make hosts-install  install a cluster on twelve empty hosts over ssh (as root, some minutes; downloads Debian once)
 # make outages  run each outage twenty times and report the alerts (half an hour; ARGS="--times 3 --only rack")
 # make hosts  inject network faults and a CPU shortage among test hosts (80 minutes; ARGS="--hosts 12 --only partition")
 # make clean  delete the virtual environments, caches and results
 
-PYTHON ?= python3
+# A PYTHON on the command line is binding. One in the environment is only preferred, because a profile may export
+# the variable for another tool.
+CHOSEN_PYTHON := $(if $(filter command,$(origin PYTHON)),$(PYTHON))
+VENV_PYTHON = $(or $(CHOSEN_PYTHON),$(shell sh tools/find_python.sh '$(PYTHON)'))
 VENV := .venv
 BIN := $(VENV)/bin
 RACE := .venv-race
 DEB := .venv-deb
-DEB_PYTHON ?= /usr/bin/python3
+# The package's service runs on this interpreter, so it is a system-wide one. Debian's own comes first.
+DEB_PYTHON ?= $(shell PATH=/usr/bin:/bin:/usr/local/bin; command -v "$$(sh tools/find_python.sh)" || echo python3)
 PIP := python -m pip install --quiet --disable-pip-version-check
 
 .PHONY: short-help help install run lesson bytecode test test-slow test-quick test-portable coverage lint types check sim search model fuzz mutate soak bench docs manifest scorecard figures churn race hosts hosts-install outages outside deb clean
@@ -160,22 +164,24 @@ hosts-install: $(VENV)/.installed-dev
 	@$(BIN)/python -m tests.support.deploy.install_scenario $(ARGS)
 
 # Timestamps do not show that an environment is broken. Declaring its first targets phony rebuilds them, and all that
-# depends on them. Only a PYTHON on the command line is compared: `make test` keeps what `make install PYTHON=...`
-# chose, and a profile may export the variable for another tool.
+# depends on them. Only a CHOSEN_PYTHON is compared: `make test` keeps what `make install PYTHON=...` chose.
 check_venv = $(shell sh tools/check_venv.sh $(1) $(2))
-VENV_FAULT := $(call check_venv,$(VENV),$(if $(filter command,$(origin PYTHON)),$(PYTHON)))
+VENV_FAULT := $(call check_venv,$(VENV),$(CHOSEN_PYTHON))
 .PHONY: $(if $(VENV_FAULT),$(BIN)/python $(VENV)/.installed)
 .PHONY: $(if $(call check_venv,$(RACE),$(BIN)/python),$(RACE)/.installed)
-.PHONY: $(if $(call check_venv,$(DEB),$(DEB_PYTHON)),$(DEB)/.installed)
+.PHONY: $(if $(and $(wildcard $(DEB)),$(call check_venv,$(DEB),$(DEB_PYTHON))),$(DEB)/.installed)
+
+# $(call require_python,COMMAND,VARIABLE): refuse an older Python, and name the variable that chooses another.
+require_python = $(1) -c 'import sys; sys.exit(sys.version_info < (3, 14) and "gossipd needs Python 3.14 or later, found %d.%d; install it, or call make $(2)=/path/to/python3.15" % sys.version_info[:2])'
 
 $(BIN)/python:
-	@$(PYTHON) -c 'import sys; v = sys.version_info; sys.exit(v < (3, 11) and f"gossipd needs Python 3.11 or later, found {v[0]}.{v[1]}; call make PYTHON=/path/to/python3.11")'
+	@$(call require_python,$(VENV_PYTHON),PYTHON)
 ifeq ($(VENV_FAULT),)
 	@echo "preparing $(VENV): about 30 seconds, first run only ..."
 else
 	@echo "rebuilding $(VENV), because $(VENV_FAULT) ..."
 endif
-	@$(PYTHON) -m venv $(if $(VENV_FAULT),--clear) $(VENV) || { echo "could not create a virtual environment; on Debian: apt-get install python3-venv"; rm -rf $(VENV); exit 1; }
+	@$(VENV_PYTHON) -m venv $(if $(VENV_FAULT),--clear) $(VENV) || { echo "could not create a virtual environment; on Debian: apt-get install python3-venv"; rm -rf $(VENV); exit 1; }
 
 $(VENV)/.installed: requirements/node.txt | $(BIN)/python
 	@echo "installing into $(VENV) ..."
@@ -209,6 +215,7 @@ $(VENV)/.installed-dev: requirements/dev.txt $(VENV)/.installed-test
 	@touch $@
 
 $(VENV)/.installed-fuzz: requirements/fuzz.txt $(VENV)/.installed-dev
+	@$(BIN)/python -c 'import sys; sys.exit(sys.version_info >= (3, 15) and "Atheris needs Python 3.14; call make fuzz PYTHON=python3.14")'
 	@$(BIN)/$(PIP) -r requirements/fuzz.txt
 	@touch $@
 
@@ -223,9 +230,9 @@ $(RACE)/.installed: requirements/race.txt | $(BIN)/python
 	@$(RACE)/bin/$(PIP) -r requirements/race.txt
 	@touch $@
 
-# Install for Debian's Python, regardless of PYTHON. This environment has no pip, so use the one in .venv.
+# Install for DEB_PYTHON, regardless of PYTHON. This environment has no pip, so use the one in .venv.
 $(DEB)/.installed: requirements/node.txt requirements/dns.txt requirements/templates.txt | $(BIN)/python
-	@$(DEB_PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "the package needs a Debian with Python 3.11 or later")'
+	@$(call require_python,$(DEB_PYTHON),DEB_PYTHON)
 	@$(DEB_PYTHON) -m venv --clear --without-pip $(DEB)
 	@$(BIN)/python -m pip --python $(DEB)/bin/python install --quiet --disable-pip-version-check --no-compile $(patsubst %,-r %,$(filter %.txt,$^))
 	@touch $@

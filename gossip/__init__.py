@@ -13,9 +13,12 @@ package too and do not need the library.
 """
 
 import os
+import sys
 
 if os.name == "nt":
     raise ImportError("gossip runs on Linux, macOS and BSD; on Windows, run your program in WSL")
+if sys.hexversion < 0x030E0000:
+    raise ImportError(f"gossip needs Python 3.14 or later; this is {sys.version.split()[0]}")
 
 TYPE_CHECKING = False  # type checkers recognise this name, and importing `typing` is slow
 if TYPE_CHECKING:

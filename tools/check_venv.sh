@@ -26,6 +26,8 @@ if [ ! -f "$venv/bin/activate" ]; then
     echo "it is incomplete"
 elif ! finds_packages; then
     echo "its Python was upgraded or removed"
+elif ! "$venv/bin/python" -I -c 'import sys; sys.exit(sys.version_info < (3, 14))'; then
+    echo "its Python is older than 3.14"
 elif ! is_in_place; then
     echo "it was moved or copied"
 elif [ $# -gt 0 ] && [ "$(describe_python "$@")" != "$(describe_python "$venv/bin/python")" ]; then

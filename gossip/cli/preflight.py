@@ -25,9 +25,10 @@ def check_environment() -> None:
     """Exit on Windows or an old Python. Otherwise make sure that `import gossip` finds gossipd's package."""
     if os.name == "nt":
         sys.exit("gossipd runs on Linux, macOS and BSD; on Windows, run it in WSL")
-    if sys.hexversion < 0x030B0000:
+    if sys.hexversion < 0x030E0000:
         _switch_to_venv()
-        sys.exit(f"gossipd needs Python 3.11 or later; this is {sys.version.split()[0]}")
+        remedy = ", from .venv, which `make install` replaces" if sys.executable == _VENV_PYTHON else ""
+        sys.exit(f"gossipd needs Python 3.14 or later; this is {sys.version.split()[0]}{remedy}")
     if not _is_init_file_intact():
         _import_package_by_path(run_init_file=False)
         from gossip.common.util.terminal import print_error

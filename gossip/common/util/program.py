@@ -119,8 +119,16 @@ def read_bundled_file(name: str) -> str:
 
 
 def python_executable() -> Path:
-    """Return the interpreter that has gossipd's dependencies: the clone's .venv, or else the running one."""
-    return _VENV if _VENV.exists() else Path(sys.executable)
+    """Return the interpreter that has gossipd's dependencies: the clone's .venv, or else the running one.
+
+    A .venv that remains from an older Python does not count.
+    """
+    import subprocess
+
+    probe = (_VENV, "-I", _PACKAGE / "__init__.py")  # which refuses an older Python
+    if _VENV.exists() and subprocess.run(probe, capture_output=True).returncode == 0:
+        return _VENV
+    return Path(sys.executable)
 
 
 def render_systemd_unit(python: Path, program_dir: Path, manual_dir: Path) -> str:

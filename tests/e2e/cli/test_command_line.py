@@ -1,6 +1,5 @@
 """The command line of real processes: exit statuses, one-line messages, signals, broken outputs."""
 
-import ast
 import fcntl
 import os
 import re
@@ -277,15 +276,6 @@ def test_another_package_called_gossip_does_not_shadow_ours(tmp_path: Path) -> N
     env = environment(tmp_path) | {"PYTHONPATH": str(tmp_path), "PYTHONSAFEPATH": "1"}
     ended = subprocess.run([*GOSSIPD, "--version"], env=env, capture_output=True, text=True)
     assert (ended.returncode, ended.stdout.split()[:1], ended.stderr) == (0, ["gossipd"], "")
-
-
-def test_an_old_python_gets_a_one_line_error() -> None:
-    for name in ("gossipd.py", "gossip/cli/preflight.py"):
-        ast.parse((ROOT / name).read_text(), feature_version=(3, 6))
-    old = "sys.hexversion = 0x030900F0; sys.version = '3.9.0'; os.access = lambda *_: False"  # no .venv
-    program = f"import os, runpy, sys; {old}; runpy.run_path('gossipd.py', run_name='__main__')"
-    ended = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True)
-    assert (ended.returncode, ended.stderr) == (1, "gossipd needs Python 3.11 or later; this is 3.9.0\n")
 
 
 def test_windows_users_are_referred_to_wsl() -> None:

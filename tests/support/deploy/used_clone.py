@@ -27,6 +27,7 @@ def copy_project(directory):
     for name in (
         "gossipd.py",
         "hatch_build.py",
+        "Makefile",
         "pyproject.toml",
         "requirements.txt",
         "README.md",
