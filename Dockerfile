@@ -1,11 +1,11 @@
 # A gossipd node in a container. See docs/DEPLOYMENT.md for usage; compose.yaml runs a five-node cluster.
 
 # Users keep secrets in their clone. This stage selects the project's own files, so that no layer of the image has others.
-FROM python:3.11-slim AS project
+FROM python:3.15-slim AS project
 COPY . /clone
 RUN ["python", "-I", "/clone/gossip/common/util/manifest.py", "/project"]
 
-FROM python:3.11-slim
+FROM python:3.15-slim
 
 WORKDIR /opt/gossipd
 COPY requirements/node.txt ./requirements/

@@ -1,26 +1,30 @@
-"""Builds the Debian package from this clone into dist/; `make deb` runs it with Debian's own Python.
+"""Builds the Debian package from this clone into dist/; `make deb` runs it.
 
-The package has an environment of its own for that Python, with all that a node needs, compiled.
+The package runs on the interpreter that runs this script, at the same path. It has an environment of its own
+for that Python, with all that a node needs, compiled.
 """
 
 import gzip
+import re
 import shutil
 import subprocess
 import sys
 import tempfile
+import tomllib
 from pathlib import Path
 from typing import Final
 
 from gossip.common.util.manifest import describe_omitted_modules
 from gossip.common.util.program import ROOT
 from gossip.ops.deploy.layout import PACKAGE_DIR, Resource
-from gossip.ops.deploy.local_install import ProgramLocation
+from gossip.ops.deploy.local_install import ProgramLocation, is_hidden
 from gossip.ops.deploy.program_files import pinned_requirements, program_fingerprint
 from gossip.ops.deploy.target import InstallTarget
 from gossip.version import __version__, full_version
 
 HERE: Final = Path(__file__).parent
 HOME: Final = Path(PACKAGE_DIR)
+PYTHON: Final = Path(sys.executable).resolve()
 MINOR: Final = sys.version_info[1]
 PACKAGES: Final = HOME / "lib" / f"python3.{MINOR}" / "site-packages"
 SCRIPTS: Final = ("postinst", "prerm", "postrm")
@@ -30,6 +34,8 @@ def main() -> None:
     """Build the package, and print where it is."""
     if shutil.which("dpkg-deb") is None:
         sys.exit("make deb requires dpkg-deb; run it on Debian or in a Debian container")
+    if is_hidden(PYTHON):
+        sys.exit(f"the service could not run {PYTHON}; choose a system-wide one: make deb DEB_PYTHON=PATH")
     number = full_version()
     architecture = output("dpkg", "--print-architecture")
     target = ROOT / "dist" / f"gossipd_{number}_{architecture}.deb"
@@ -39,15 +45,25 @@ def main() -> None:
         fill(root)
         size = sum(path.lstat().st_size for path in root.rglob("*")) // 1024
         fields = {"version": number, "architecture": architecture, "kib": size}
-        pythons = {"python": f"3.{MINOR}", "next_python": f"3.{MINOR + 1}"}
-        control = (HERE / "control").read_text().format(**fields, **pythons)
+        control = (HERE / "control").read_text().format(**fields)
+        if packages := list_python_packages():  # a plain dependency may be unpacked after `preinst` has run
+            control = control.replace("Depends:", f"Pre-Depends: {', '.join(packages)}\nDepends:")
         write(root / "DEBIAN" / "control", control)
+        preinst = (HERE / "preinst").read_text().format(python=PYTHON, minor=MINOR)
+        write(root / "DEBIAN" / "preinst", preinst, 0o755)
         for name in SCRIPTS:
             write(root / "DEBIAN" / name, (HERE / name).read_text(), 0o755)
         build = ("dpkg-deb", "--root-owner-group", "-Zxz", "-z3", "--build", str(root), str(package))
         output(*build)
         package.replace(target)  # so there is never half a package
     print(f"{target.relative_to(ROOT)}  {target.stat().st_size / 2**20:.0f} MiB")
+
+
+def list_python_packages() -> list[str]:
+    """Return the Debian packages that own this interpreter and its standard library, which Debian splits."""
+    command = ("dpkg-query", "--search", PYTHON, Path(tomllib.__file__).resolve())
+    found = subprocess.run(command, capture_output=True, text=True, check=False)  # fails if dpkg owns neither
+    return sorted(set(re.findall(r"^([a-z0-9+.-]+)(?::\w+)?: /", found.stdout, re.MULTILINE)))
 
 
 def fill(root: Path) -> None:
@@ -57,11 +73,10 @@ def fill(root: Path) -> None:
     root.mkdir(0o755)
     InstallTarget(str(root)).apply(Resource("program", str(PACKAGES), program_fingerprint()))
     place = ProgramLocation(HOME / "bin" / "python", PACKAGES, PACKAGES / "gossip" / "manual", is_copy=False)
-    python = Path(f"/usr/bin/python3.{MINOR}")
-    environment = f"home = {python.parent}\ninclude-system-site-packages = false\n"
+    environment = f"home = {PYTHON.parent}\ninclude-system-site-packages = false\n"
     write(root / "usr/lib/gossipd/pyvenv.cfg", environment)
     (root / "usr/lib/gossipd/bin").mkdir()
-    (root / "usr/lib/gossipd/bin/python").symlink_to(python)
+    (root / "usr/lib/gossipd/bin/python").symlink_to(PYTHON)
     write(root / "usr/bin/gossipd", place.launcher_text(), 0o755)
     write(root / "usr/lib/systemd/system/gossipd.service", place.unit_text())
     write(root / "usr/share/doc/gossipd/copyright", licences())

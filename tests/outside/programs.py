@@ -12,6 +12,9 @@ import pytest
 
 # What was fetched once stays there: Debians, and programs of conda-forge.
 CACHE_DIR = Path(os.environ.get("GOSSIPD_OUTSIDE", "/var/tmp/gossipd-outside"))
+# The test hosts' Python. A Debian package runs on the interpreter that built it, so this host has the same
+# one at the same path. That cannot be in the cache, which a service does not see.
+HOST_PYTHON = Path("/usr/local/lib/test-hosts-python/bin/python3.15")
 _PATH = f"{os.environ['PATH']}:/usr/local/bin:/usr/sbin:/sbin"
 _UNPACK = """
 mkdir -p "$1" && cd "$1"
@@ -46,10 +49,28 @@ def vendor(program: str) -> str:
 def conda(package: str, program: str) -> Path:
     """Return the path of a program of conda-forge. `package` may name a version, as in `python=3.14`."""
     home = CACHE_DIR / package.replace("=", "-")
-    if not (home / "bin" / program).exists() and shutil.which("micromamba", path=_PATH) is None:
-        pytest.skip(f"{program} is missing, and so is micromamba, which would fetch it from conda-forge")
+    return _fetch_from_conda(home / "bin" / program, package, home)
+
+
+def host_python() -> Path:
+    """Return `HOST_PYTHON`, and install it on this host first. Needs root."""
+    require_root()
+    home, link = HOST_PYTHON.parents[1], CACHE_DIR / "host-python"
+    _fetch_from_conda(link / "bin" / HOST_PYTHON.name, "python=3.15", home, ["ln", "-sfn", home, link])
+    return HOST_PYTHON
+
+
+def copy_in_host_python() -> str:
+    """Return the option of `mmdebstrap` that copies `HOST_PYTHON` into its image."""
+    home = host_python().parents[1]
+    return f"--customize-hook=copy-in {home} {home.parent}"
+
+
+def _fetch_from_conda(program: Path, package: str, home: Path, *afterwards: Sequence[str | Path]) -> Path:
+    if not program.exists() and shutil.which("micromamba", path=_PATH) is None:
+        pytest.skip(f"{program.name} is missing, and so is micromamba, which would fetch it from conda-forge")
     create = ["micromamba", "create", "-y", "-q", "-p", home, "-c", "conda-forge", package]
-    return fetch_once(home / "bin" / program, create)
+    return fetch_once(program, create, *afterwards)
 
 
 def fetch_once(path: Path, *commands: Sequence[str | Path]) -> Path:

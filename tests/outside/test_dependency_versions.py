@@ -1,12 +1,11 @@
 """Smoke tests of the installed package, with the lowest allowed and the newest version of every dependency.
 
-CI's stage `outside` tries the lowest versions with the Python that runs the tests. The other combinations are
-marked `long`. Two of them need `python3.14`, from the PATH or else from conda-forge.
+CI's stage `outside` tries the lowest versions on Python 3.14. The other combinations are marked `long`. Each
+Python comes from conda-forge, unless it runs the tests.
 """
 
 import csv
 import json
-import shutil
 import subprocess
 import sys
 import tomllib
@@ -39,16 +38,14 @@ EXTRAS = PYPROJECT["project"]["optional-dependencies"]
 THIS_PYTHON = "{}.{}".format(*sys.version_info)
 
 
-def lowest(requirements, python_version=THIS_PYTHON):
-    """Return a pin of each package's lower bound for this version of Python. The last bound counts."""
-    bounds = {
-        each.name: bound.version
+def lowest(requirements):
+    """Return a pin of each package's lower bound."""
+    return [
+        f"{each.name}=={bound.version}"
         for each in map(Requirement, requirements)
-        if not each.marker or each.marker.evaluate({"python_version": python_version})
         for bound in each.specifier
         if bound.operator == ">="
-    }
-    return [f"{name}=={version}" for name, version in bounds.items()]
+    ]
 
 
 def run(home, *command):
@@ -70,21 +67,19 @@ def install(venv, extras, pins, python=sys.executable):
     scope="module",
     ids="-".join,
     params=[
-        ("lowest", THIS_PYTHON),
-        pytest.param(("newest", THIS_PYTHON), marks=pytest.mark.long),
-        pytest.param(("lowest", "3.14"), marks=pytest.mark.long),
+        ("lowest", "3.14"),
         pytest.param(("newest", "3.14"), marks=pytest.mark.long),
+        pytest.param(("lowest", "3.15"), marks=pytest.mark.long),
+        pytest.param(("newest", "3.15"), marks=pytest.mark.long),
     ],
 )
 def programs(request, tmp_path_factory):
-    """Everything except Locust, which needs a newer gevent than gossipd does."""
+    """Everything except Locust, which has a test of its own."""
     versions, python_version = request.param
-    python = sys.executable if python_version == THIS_PYTHON else shutil.which(f"python{python_version}")
-    if python is None:
-        python = conda(f"python={python_version}", "python")
+    python = sys.executable if python_version == THIS_PYTHON else conda(f"python={python_version}", "python")
     extras = [name for name in EXTRAS if name != "locust"]
     requirements = [*DEPENDENCIES, *(each for name in extras for each in EXTRAS[name])]
-    pins = lowest(requirements, python_version) if versions == "lowest" else []
+    pins = lowest(requirements) if versions == "lowest" else []
     return install(tmp_path_factory.mktemp(versions), extras, pins, python)
 
 

@@ -13,17 +13,25 @@ from pathlib import Path
 
 import pytest
 
-from tests.outside.programs import CACHE_DIR, conda, debian, fetch_once, require_root
+from tests.outside.programs import (
+    CACHE_DIR,
+    HOST_PYTHON,
+    conda,
+    copy_in_host_python,
+    debian,
+    fetch_once,
+    require_root,
+)
 from tests.support.deploy.used_clone import TOKEN, WARNING, plant_secrets
 from tests.support.polling import wait_until
 from tests.support.processes import ROOT
 
 NETWORK = f"gossipd-docker-{os.getpid()}"
 NODES = [f"node{number}" for number in range(1, 6)]
-# There is no registry: Debian's Python stands for Docker's image of that name, with all packages in it.
-BASE = """
+# There is no registry: Debian with the test hosts' Python stands for Docker's image, with all packages in it.
+BASE = f"""
 FROM debian-python
-RUN rm /usr/lib/python3*/EXTERNALLY-MANAGED
+ENV PATH={HOST_PYTHON.parent}:/usr/sbin:/usr/bin
 COPY wheels /wheels
 ENV PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels
 """
@@ -81,12 +89,11 @@ class Docker:
         plant_secrets(self.project)
 
     def _make_base(self) -> None:
-        packages = "--include=python3,python3-pip,python-is-python3"
-        image = CACHE_DIR / "python-image.tar"
+        image = CACHE_DIR / f"{HOST_PYTHON.name}-image.tar"
         new = CACHE_DIR / "new-python-image.tar"
         fetch_once(
             image,
-            ["mmdebstrap", "--quiet", "--variant=minbase", packages, "bookworm", new],
+            ["mmdebstrap", "--quiet", "--variant=minbase", copy_in_host_python(), "bookworm", new],
             ["mv", new, image],
         )
         self.do(f"docker import {image} debian-python")
@@ -96,9 +103,9 @@ class Docker:
         base.mkdir()
         (base / "Dockerfile").write_text(BASE)
         needed = "-r requirements/node.txt -r requirements/dns.txt"
-        wheels = f"pip download -q --python-version 3.11 --only-binary=:all: -d {base}/wheels {needed}"
+        wheels = f"pip download -q --python-version 3.15 --only-binary=:all: -d {base}/wheels {needed}"
         self.do(f"python -m {wheels}")
-        self.do(f"docker build -q -t python:3.11-slim {base}")
+        self.do(f"docker build -q -t python:3.15-slim {base}")
 
     def run(self, line: str) -> subprocess.CompletedProcess[str]:
         """Run a line as a user types it."""

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.features.http.test_prometheus_grafana import FOLDER, RULES, Prometheus
-from tests.outside.programs import CACHE_DIR, debian, fetch_once
+from tests.outside.programs import CACHE_DIR, conda, debian, fetch_once
 from tests.support.deploy.containers import ContainerHost, ContainerSite, container_hosts
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, ROOT, HeadlessNode, Spawn, free_ports, settings
@@ -97,7 +97,7 @@ def test_haproxy_probes_with_options_and_node_js_fetches_by_name(spawn: Spawn, t
     with running(log, debian("haproxy"), "-db", "-f", tmp_path / "haproxy.cfg"):
         wait_until(lambda: "Layer7 check passed, code: 200" in log.read_text(), log.read_text)
         script = f"fetch('http://{HOST}:{front}/members').then((response) => console.log(response.status))"
-        assert subprocess.check_output([debian("node", "nodejs"), "-e", script], text=True) == "200\n"
+        assert subprocess.check_output([conda("nodejs=26", "node"), "-e", script], text=True) == "200\n"
 
 
 @pytest.fixture(scope="module")

@@ -4,21 +4,24 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
 import pytest
 
-from gossip.common.util.manifest import list_installed_files
 from tests.compat.released_version import PREVIOUS
-from tests.outside.programs import debian
+from tests.outside.programs import HOST_PYTHON, debian, host_python
 from tests.support.deploy.containers import ContainerHost, ContainerSite, container_hosts
 from tests.support.deploy.used_clone import copy_project
 from tests.support.doc_samples import sample
 from tests.support.polling import wait_until
 from tests.support.processes import ROOT
 
-DEB = ROOT / ".venv-deb"  # what Debian's own Python needs
+DEB = ROOT / ".venv-deb"  # what the hosts' Python needs
+DEBIANS_PYTHON = "/usr/bin/python3"
+LAST_FOR_DEBIANS_PYTHON = "c78527a9"  # 0.17.0
+RELEASES = sorted({PREVIOUS.commit, LAST_FOR_DEBIANS_PYTHON})
 FIND = "find / -xdev -name '*gossipd*' -not -path '/root/*' -not -path '/tmp/*' -not -path '/var/tmp/*'"
 UNITS = "/etc/systemd/system"
 OPEN = "--set tls.mode=off"  # a first installation without a secret needs this
@@ -37,27 +40,21 @@ with Cluster.attach() as cluster:
 LEAVES_A_PROGRAM = "#!/bin/sh\nsetsid sleep 1000 >/dev/null 2>&1 &\n"
 
 
-def built(source: Path) -> Path:
-    """Build the Debian package of a version, and return it."""
-    subprocess.run(["make", DEB.relative_to(ROOT) / ".installed"], cwd=ROOT, check=True, capture_output=True)
-    command = [DEB / "bin" / "python", "deb/build.py"]
-    made = subprocess.run(
-        command, cwd=source, env={**os.environ, "PYTHONPATH": "."}, check=True, capture_output=True, text=True
-    )
-    return source / made.stdout.split()[0]
+def built(source: Path, directory: Path, python: str = "") -> Path:
+    """Build the Debian package of a version into `directory`, by default for the hosts' newer Python."""
+    # The lock lasts until the copy is made, because another test's build would delete the package.
+    build = f'make deb DEB_PYTHON={python or host_python()} && cp dist/*.deb "$0"'
+    command = ["flock", source, "sh", "-c", build, directory]
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("MAKE")}
+    made = subprocess.run(command, cwd=source, env=environment, capture_output=True, text=True)
+    assert made.returncode == 0, made.stdout + made.stderr
+    (package,) = directory.glob("*.deb")
+    return package
 
 
 @pytest.fixture(scope="module")
-def package() -> Path:
-    """The current Debian package; the one in dist/ is reused if it is up to date."""
-    sources = [
-        *list_installed_files().values(),
-        *(ROOT / "deb").iterdir(),
-        *ROOT.glob("requirements/*.txt"),
-    ]
-    changed = max(path.stat().st_mtime for path in sources if path.is_file())
-    fresh = (path for path in ROOT.glob("dist/*.deb") if path.stat().st_mtime > changed)
-    return next(fresh, None) or built(ROOT)
+def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return built(ROOT, tmp_path_factory.mktemp("package"))
 
 
 @pytest.fixture
@@ -339,20 +336,48 @@ def copy_by_hand(machine: ContainerHost, source: Path) -> None:
     subprocess.run(["tar", "-C", source, "-cf", packed, *names], check=True)
     subprocess.run(["tar", "-C", DEB, "-rf", packed, "--transform=s,^lib,.venv/lib,", "lib"], check=True)
     machine.run(f"mkdir -p /opt/gossipd && tar -C /opt/gossipd -xf {machine.upload(packed)}")
-    machine.run("python3 -m venv --without-pip /opt/gossipd/.venv")
+    machine.run("python3.15 -m venv --without-pip /opt/gossipd/.venv")
+
+
+def running_python(machine):
+    """Return the name of the interpreter that the service's process runs."""
+    return Path(machine.run("readlink /proc/$(systemctl show -P MainPID gossipd)/exe").strip()).name
+
+
+@contextmanager
+def without_newer_python(machine):
+    """Hide the host's newer Python. Afterwards, assert that its service and files are untouched."""
+    describe = f"systemctl show -P MainPID gossipd; {FIND} -not -path '/sys/*' | sort; gossipd --version"
+    before = machine.run(describe)
+    machine.run(f"mv {HOST_PYTHON} /root/python")
+    yield
+    assert machine.run(describe) == before
+    machine.run(f"mv /root/python {HOST_PYTHON}")
 
 
 @pytest.mark.long
-def test_a_release_upgrades_and_rolls_back_with_packages(
-    machine: ContainerHost, package: Path, tmp_path: Path
-) -> None:
-    released = source_of(PREVIOUS.commit, tmp_path)
-    older = machine.upload(built(released), "gossipd_older.deb")
+@pytest.mark.parametrize("commit", RELEASES)
+def test_a_release_upgrades_and_rolls_back_with_packages(site, machine, package, tmp_path, commit):
+    released = source_of(commit, tmp_path)
+    older_package = built(released, tmp_path, DEBIANS_PYTHON)
+    older = machine.upload(older_package, "gossipd_older.deb")
     machine.run(f"{INSTALL} {older}; gossipd install {OPEN} --listen {machine.ip}")
     machine.run("gossipd call state 7; gossipd call block 10.9.0.77:5001; systemctl restart gossipd")
     key = machine.run(KEY)
-    for each, source in ((machine.upload(package), ROOT), (older, released)):
-        machine.run(f"{INSTALL} {each}")
+    newer = machine.upload(package)
+    over_ssh = f"gossipd install root@{machine.ip} --package"
+    with without_newer_python(machine):
+        refusal = f"this package needs Python 3.15 at {HOST_PYTHON}"
+        assert refusal in machine.run(f"{INSTALL} {newer}", status=100)
+        assert refusal in site.run_as_operator(f"{over_ssh} {package}", status=1)
+    for run, line, source, python in (
+        (machine.run, f"{INSTALL} {newer}", ROOT, "python3.15"),
+        (machine.run, f"{INSTALL} {older}", released, "python3.11"),
+        (site.run_as_operator, f"{over_ssh} {package}", ROOT, "python3.15"),
+        (site.run_as_operator, f"{over_ssh} {older_package}", released, "python3.11"),
+    ):
+        run(line)
+        assert running_python(machine) == python
         assert_has_modules(machine, "/usr/lib/gossipd/lib/*/site-packages", source)
         assert_kept(machine, key)
     machine.run("apt-get purge --yes gossipd")
@@ -360,19 +385,33 @@ def test_a_release_upgrades_and_rolls_back_with_packages(
 
 
 @pytest.mark.long
-def test_a_release_upgrades_and_rolls_back_over_ssh(site, machine, tmp_path):
-    released = source_of(PREVIOUS.commit, tmp_path)
+@pytest.mark.parametrize("commit", RELEASES)
+def test_a_release_upgrades_and_rolls_back_over_ssh(site, machine, tmp_path, commit):
+    released = source_of(commit, tmp_path)
     older = f"{sys.executable} {released}/gossipd.py"
-    site.run_as_operator(f"{older} install root@{machine.ip}")
+    site.run_as_operator(f"{older} install {OPEN} root@{machine.ip}")
     machine.run("gossipd call state 7; gossipd call block 10.9.0.77:5001; systemctl restart gossipd")
     key = machine.run(KEY)
     read_pid = partial(machine.run, "systemctl show --property MainPID gossipd")
-    for program, source in (("gossipd", ROOT), (older, released)):
+    with without_newer_python(machine):
+        said = site.run_as_operator(f"gossipd install root@{machine.ip}", status=1)
+        assert "Python 3.14 or later is required, not 3.11" in said.splitlines()[0]
+        site.run_as_operator(f"gossipd roll --at root@{machine.ip} {machine.name} -- touch /root/rolled")
+        machine.run("test -e /root/rolled")
+    for program, source, python in (("gossipd", ROOT, "python3.15"), (older, released, "python3.11")):
         pid = read_pid()
         site.run_as_operator(f"{program} install root@{machine.ip}")
+        assert read_pid() != pid and running_python(machine) == python
         assert_kept(machine, key)
-        assert read_pid() != pid
         assert_has_modules(machine, "/opt/gossipd/lib", source)
+
+
+@pytest.mark.long
+def test_a_python_that_only_root_can_run_is_refused_before_any_change(site, machine):
+    machine.run(f"cp -a {HOST_PYTHON.parents[1]} python; ln -sf /root/python/bin/python3.15 /usr/local/bin")
+    said = site.run_as_operator(f"gossipd install {OPEN} root@{machine.ip}", status=1)
+    assert "the service cannot use the Python in /root/python" in said
+    assert machine.run(FIND) == ""
 
 
 @pytest.mark.long
@@ -400,4 +439,4 @@ def test_unit_runs_the_program_in_place(machine: ContainerHost, package: Path) -
     assert "/opt/gossipd/.venv/bin/python /opt/gossipd/gossipd.py" in machine.run("systemctl cat gossipd")
     machine.run("chmod -R go-rwx /opt/gossipd/gossip")
     machine.run(install)
-    assert "/usr/bin/python3.11 /opt/gossipd/lib/gossipd.py" in machine.run("systemctl cat gossipd")
+    assert "/usr/local/bin/python3.15 /opt/gossipd/lib/gossipd.py" in machine.run("systemctl cat gossipd")

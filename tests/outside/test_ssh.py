@@ -145,7 +145,7 @@ def test_uninstall_with_root_option_leaves_the_hosts_own_service(site: Container
     first, *_ = site
     site.run_as_operator(f"gossipd install --secret secret root@{first.ip}")
     first.run("mkdir -p /srv/image/etc /srv/image/usr/bin && cp /etc/passwd /etc/group /srv/image/etc")
-    first.run("cp -P /usr/bin/python3* /srv/image/usr/bin")
+    first.run("cp -P /usr/local/bin/python3* /srv/image/usr/bin")
     site.run_as_operator(f"gossipd install --root /srv/image --secret secret root@{first.ip}")
     first.run("test -e /srv/image/etc/gossipd/gossipd.toml")
     site.run_as_operator(f"gossipd uninstall --purge --root /srv/image root@{first.ip}")
@@ -155,7 +155,7 @@ def test_uninstall_with_root_option_leaves_the_hosts_own_service(site: Container
 @pytest.mark.long
 def test_package_is_uploaded_and_waits_for_a_new_hosts_updates(site: ContainerSite, tmp_path: Path) -> None:
     first, *_ = site
-    package = built(ROOT)
+    package = built(ROOT, tmp_path)
     first.run(f"setsid python3 -c '{UPDATES}' >/dev/null 2>&1 & until [ -e /begun ]; do :; done")
     with typed(
         site, tmp_path, f"gossipd install --secret secret --package {package} root@{first.ip}"

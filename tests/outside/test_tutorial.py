@@ -26,8 +26,8 @@ QUERIES = ("dig ", "curl ", "gossipd members")
 
 
 def download_wheels(directory: Path) -> None:
-    """Download what `make install` needs with Debian's Python."""
-    pip = [sys.executable, "-m", "pip", "download", "-q", "--python-version=3.11", "--only-binary=:all:"]
+    """Download what `make install` needs with the hosts' Python."""
+    pip = [sys.executable, "-m", "pip", "download", "-q", "--python-version=3.15", "--only-binary=:all:"]
     needed = ["-r", "requirements/dns.txt", "-r", "requirements/templates.txt", "hatchling", "editables"]
     subprocess.run([*pip, "--dest", directory, *needed], cwd=ROOT, check=True)
 

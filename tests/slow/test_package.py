@@ -85,6 +85,7 @@ def test_a_build_that_fails_leaves_the_debian_package_before_it(
     build = run_path(str(ROOT / "deb" / "build.py"))["main"]
     monkeypatch.setitem(build.__globals__, "ROOT", tmp_path)
     monkeypatch.setitem(build.__globals__, "fill", lambda root: root.mkdir())
+    monkeypatch.setitem(build.__globals__, "is_hidden", lambda python: False)
     before = tmp_path / "dist" / f"gossipd_{full_version()}_amd64.deb"
     before.parent.mkdir()
     before.write_text("whole")

@@ -34,7 +34,8 @@ from hashlib import sha256
 from typing import Any, BinaryIO
 
 COPY_DIR = "/opt/gossipd/lib"
-PACKAGE_DIR_GLOB = "/usr/lib/gossipd/lib/python3*/site-packages"
+PACKAGE_DIR = "/usr/lib/gossipd"
+PACKAGE_DIR_GLOB = f"{PACKAGE_DIR}/lib/python3*/site-packages"
 SETTINGS_FILE = "/etc/gossipd/gossipd.toml"
 SECRET_FILE = "/etc/gossipd/cluster.secret"
 CONTROL_SOCKET = "/run/gossipd/control.sock"
@@ -422,8 +423,7 @@ def receive_program(source: BinaryIO, work_dir: str, size: int, is_package: bool
             size -= file.write(data)
     if not is_package:
         with tarfile.open(path) as archive:
-            archive.extraction_filter = getattr(tarfile, "data_filter", lambda member, path: member)
-            archive.extractall(f"{work_dir}/lib")
+            archive.extractall(f"{work_dir}/lib", filter="data")
         os.unlink(path)
 
 
@@ -460,10 +460,9 @@ def install_package(package: str) -> str:
         if "lock" in text:
             print("waiting for the apt lock", flush=True)
     if apt.wait():
-        reasons = [line for line in output if " Depends: " in line] or [
-            line for line in output if line[:2] == "E:"
-        ]
-        sys.exit(f"gossipd: cannot install the Debian package: {[*reasons, *output][0]}")
+        reasons = [line for line in output if "Depends: " in line or line.startswith(("gossipd: ", "E:"))]
+        reason = [*reasons, *output][0].removeprefix("gossipd: ")  # as the package's own scripts refuse
+        sys.exit(f"gossipd: cannot install the Debian package: {reason}")
     return glob(PACKAGE_DIR_GLOB)[0]
 
 
@@ -493,7 +492,8 @@ def run_gossipd(work_dir: str, header: dict[str, Any]) -> int:
     send_reply({"has_begun": True})  # in case the program crashes before it reports this itself
     os.environ[REPORT_VARIABLE] = "yes"
     os.environ[LISTING_VARIABLE] = json.dumps(invocation["listing"])
-    command = [sys.executable, "-I", "-c", LAUNCHER]
+    python = f"{PACKAGE_DIR}/bin/python" if program.startswith(f"{PACKAGE_DIR}/") else sys.executable
+    command = [python, "-I", "-c", LAUNCHER]
     return subprocess.run(command, input=launcher_input, stderr=subprocess.STDOUT).returncode
 
 

@@ -314,13 +314,13 @@ def choose_location(target: InstallTarget) -> ProgramLocation:
             *list_bundled_files().values(),  # in place, commands read these instead of the originals
             *dependency_files().values(),
         ]
-        if not any(map(_is_hidden, needed_paths)):
+        if not any(map(is_hidden, needed_paths)):
             return ProgramLocation(python=interpreter, directory=ROOT, manual=MANUAL_DIR, is_copy=False)
     manual = copy_dir / "gossip" / "manual"
     return ProgramLocation(python=_system_python(target), directory=copy_dir, manual=manual, is_copy=True)
 
 
-def _is_hidden(path: Path) -> bool:
+def is_hidden(path: Path) -> bool:
     """Return whether the service, a separate user without home or /tmp access, is unable to read `path`."""
     path = path.absolute()
     return not path.stat().st_mode & stat.S_IROTH or _is_inaccessible(path.parent)
@@ -341,8 +341,13 @@ def _system_python(target: InstallTarget) -> Path:
     """
     name = f"python{sys.version_info[0]}.{sys.version_info[1]}"
     for directory in _SYSTEM_BIN_DIRS:
-        if os.path.lexists(target.locate(f"{directory}/{name}")):
-            return Path(directory, name)
+        python = Path(directory, name)
+        if target.is_live_system:
+            is_usable = python.exists() and not is_hidden(python.resolve())  # it may be a link into a home
+        else:
+            is_usable = os.path.lexists(target.locate(str(python)))
+        if is_usable:
+            return python
     detail = (
         f"the service cannot use the Python in {sys.base_prefix}"
         if target.is_live_system

@@ -29,8 +29,8 @@ VERSION_FILE: Final = "gossipd.version"  # marks a directory as a copy, and hold
 _SOURCE_DIR: Final = ROOT / "gossip"
 _EXTRAS: Final = ("dns", "templates")  # included if installed here
 _REQUIREMENT_NAME: Final = re.compile(r"[\w.-]+")
-# Matches a requirement that only an extra needs, or only a Python before 3.11.
-_UNNEEDED: Final = re.compile(r"""extra ==|python_(full_)?version *< *['"]3\.(\d|10|11)['"]$""")
+# Matches a requirement that only an extra needs, or only a Python before 3.14.
+_UNNEEDED: Final = re.compile(r"""extra ==|python_(full_)?version *< *['"]3\.(\d|1[0-4])['"]$""")
 _TESTS_HEADING: Final = "# The tests."  # in requirements.txt
 _SKIPPED_DIRS: Final = {"__pycache__", "tests"}
 # These are specific to this host. RECORD stays, so that a copy can tell its own files from added ones.
@@ -181,12 +181,14 @@ def _download_dependencies(suffix: str, libc: str, directory: Path) -> dict[str,
 def _pip_platform_options(suffix: str, libc: str) -> list[str]:
     """Return the `pip download` options for a host's Python version, CPU and glibc.
 
-    Raises DeployError unless `suffix` is that of CPython on GNU/Linux.
+    Raises DeployError unless `suffix` is that of CPython 3.14 or later on GNU/Linux.
     """
     found = _SUFFIX.fullmatch(suffix)
     if found is None:
         raise DeployError(f"no packages are available for the host's Python ({printable(suffix, 60)})")
     minor, processor = found.groups()
+    if int(minor) < 14:
+        raise DeployError(f"Python 3.14 or later is required, not 3.{minor}; install it in /usr/local/bin")
     glibc = _GLIBC.fullmatch(libc)
     newest = int(glibc[1]) if glibc else _GLIBC_MINOR_MIN
     systems = [*(f"manylinux_2_{each}" for each in range(newest, _GLIBC_MINOR_MIN - 1, -1)), "manylinux2014"]

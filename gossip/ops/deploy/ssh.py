@@ -54,14 +54,16 @@ _BECOME_ROOT: Final = f"""
     echo {_SUDO_MARKER}; exec sudo -S sh "$@"
 """
 # Finds `python3` or else the newest `python3.N`, which prints "$2" and then executes "$3" bytes of its input.
+# A host that has not been upgraded may lack Python 3.14. The scripts then run on 3.11, so that `roll` works.
 _START_SCRIPT: Final = """
     versioned=$(IFS=:; for d in $PATH; do for p in "$d"/python3.[1-9][0-9]; do
         [ -x "$p" ] && echo "${p##*/}";
     done; done | sort -ru 2>/dev/null);
-    for p in python3 $versioned ${4:+"$4"} ""; do
-        "$p" -I -c "import ssl, sys, tarfile, tomllib" </dev/null >/dev/null 2>&1 && break;
-    done;
-    [ "$p" ] || { echo "Python 3.11 or later is required, as in Debian 12"; exit 1; };
+    for minor in 14 11; do for p in python3 $versioned ${4:+"$4"} ""; do
+        "$p" -I -c "import ssl, sys, tarfile, tomllib; sys.exit(sys.version_info < (3, $minor))"
+            </dev/null >/dev/null 2>&1 && break 2;
+    done; done;
+    [ "$p" ] || { echo "Python 3.14 or later is required; install it in /usr/local/bin"; exit 1; };
     exec "$p" -I -c "import sys; print(sys.argv[2], flush=True);
         exec(sys.stdin.buffer.read(int(sys.argv[3])))" "$@"
 """

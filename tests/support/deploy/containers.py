@@ -1,5 +1,7 @@
 """Debian containers with a real systemd, sshd and sudo, on a private network. They end with this process.
 
+Like most users' hosts, they have Debian's own `python3`, which is too old, and `python3.15` beside it.
+
 with container_hosts(3) as site:
     one, two, three = site
     site.run_as_operator(f"gossipd install --set tls.mode=off root@{one.ip} ada@{two.ip}")
@@ -21,7 +23,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.outside.programs import CACHE_DIR, debian, fetch_once, require_root
+from tests.outside.programs import (
+    CACHE_DIR,
+    HOST_PYTHON,
+    copy_in_host_python,
+    debian,
+    fetch_once,
+    require_root,
+)
 from tests.support.hosts.switch import HostsError, Switch
 from tests.support.polling import wait_until
 from tests.support.processes import GOSSIPD
@@ -272,14 +281,15 @@ def base_image(packages: str) -> Path:
     require_root()
     for program, package in {"systemd-nspawn": "systemd-container", "ssh-keygen": "openssh-client"}.items():
         debian(program, package)
-    home = CACHE_DIR / f"debian-{zlib.crc32(packages.encode()):08x}"
+    home = CACHE_DIR / f"debian-{zlib.crc32(f'{HOST_PYTHON} {packages}'.encode()):08x}"
     new = home.with_suffix(".new")
-    options = ("--quiet", "--variant=minbase", f"--include={packages}")
+    options = ("--quiet", "--variant=minbase", f"--include={packages}", copy_in_host_python())
     return fetch_once(
         home,
         ["rm", "-rf", new],
         [debian("mmdebstrap"), *options, "bookworm", new],
         ["find", new / "etc/ssh", "-name", "ssh_host_*", "-delete"],  # each host generates its own
+        ["ln", "-s", HOST_PYTHON, new / "usr/local/bin"],
         ["mv", new, home],
     )
 

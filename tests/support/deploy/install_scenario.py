@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.outside.programs import HOST_PYTHON
 from tests.support.deploy.containers import ContainerHost, ContainerSite, container_hosts
 from tests.support.polling import wait_until
 
@@ -86,7 +87,9 @@ def by_hand(site: ContainerSite, package: Path) -> Sequence[int]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--package", type=Path, help="from `make deb`; it is tried by hand, too")
+    parser.add_argument(
+        "--package", type=Path, help=f"from `make deb DEB_PYTHON={HOST_PYTHON}`; it is tried by hand, too"
+    )
     args = parser.parse_args()
     table = []
     try:

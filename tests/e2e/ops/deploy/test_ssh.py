@@ -122,7 +122,7 @@ def test_the_newest_python_is_found_if_python3_is_too_old(
 
 
 def test_host_without_python_is_reported(connect_to_host: Callable[..., BootstrapSession]) -> None:
-    with pytest.raises(DeployError, match=r"^Python 3\.11 or later is required, as in Debian 12$"):
+    with pytest.raises(DeployError, match=r"^Python 3\.14 or later is required; install it in "):
         connect_to_host("/bin/sh", path="/nowhere", id="echo 0", sh='exec /bin/sh "$@"').handshake()
 
 
