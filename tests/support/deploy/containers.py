@@ -14,6 +14,7 @@ with container_hosts(3) as site:
 import os
 import shutil
 import subprocess
+import sys
 import tempfile
 import zlib
 from collections.abc import Iterator
@@ -23,6 +24,7 @@ from pathlib import Path
 
 import pytest
 
+from gossip.ops.deploy.program_files import pinned_requirements
 from tests.outside.programs import (
     CACHE_DIR,
     HOST_PYTHON,
@@ -225,6 +227,7 @@ class ContainerSite:
         """Return the command that runs a line of shell as the operator does, with `gossipd` and `ssh`."""
         return [
             *self.netns_prefix(_OPERATOR_NUMBER),
+            *("env", "PIP_NO_INDEX=1", f"PIP_FIND_LINKS={host_wheels()}"),
             "sh",
             "-c",
             f"PATH={self.home}/bin:$PATH; cd {self.home}; {line}",
@@ -292,6 +295,17 @@ def base_image(packages: str) -> Path:
         ["ln", "-s", HOST_PYTHON, new / "usr/local/bin"],
         ["mv", new, home],
     )
+
+
+@cache
+def host_wheels() -> Path:
+    """Return a directory with what `install` downloads for the hosts' Pythons. The operator has no index."""
+    pins = pinned_requirements()
+    home = CACHE_DIR / f"wheels-{zlib.crc32(' '.join(pins).encode()):08x}"
+    new = home.with_suffix(".new")
+    download = [sys.executable, "-m", "pip", "download", "-q", "--no-deps", "--only-binary=:all:", "-d", new]
+    downloads = [[*download, f"--python-version={version}", *pins] for version in ("3.11", "3.15")]
+    return fetch_once(home, *downloads, ["mv", new, home])
 
 
 def _find_systemd_pid(above: int) -> int:
