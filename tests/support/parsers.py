@@ -420,6 +420,8 @@ PARSERS = {
 # What `make fuzz` once found.
 FOUND = (
     ("log", b"abcdef\n\0x"),
+    ("log", b"\xef\xbb\xbf\0\0\0\0x"),
+    ("log", b"\xef\xbb\xbf\xef\xbb\xbf{}"),
     ("log", b'{"ts":"2026-12-18","event":"dns_opened","node":"10.0.0.1:1","listen":"a:1","x":"\xff"}'),
     ("address", b"[::ffff:10.0.0.1])1"),
 )

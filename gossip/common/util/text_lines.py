@@ -4,7 +4,6 @@ They are UTF-8, and may have byte-order marks and CRLF line endings. A log may a
 with zero bytes, as log rotation leaves it. Size limits apply after decompression.
 """
 
-import codecs
 import errno
 import os
 import re
@@ -24,6 +23,10 @@ LINE_MAX: Final = 1 << 20
 _ENDLESS_BYTES: Final = 64 << 20  # a line in a pipe, or a device, that is longer is taken to have no end
 # A crash can leave one run of zero bytes in a line. UTF-16 has many, and archives have control characters.
 _CUT_LINE: Final = re.compile(rb"[ -~][^\0-\x08\x0e-\x1a]*\0+[^\0-\x08\x0e-\x1a]*")
+# A log that was truncated while its writer kept its offset begins with zero bytes, and each file of a
+# concatenated log may begin with a byte-order mark. An unfinished line is stripped again with each chunk, so
+# all of them must go at once, in any order. Otherwise the result would depend on where the chunks end.
+_LEADING_ZEROS_AND_MARKS: Final = re.compile(rb"^(?:\0+|\xef\xbb\xbf)*+")
 _MODULES_BY_SUFFIX: Final = {".gz": "gzip", ".xz": "lzma", ".bz2": "bz2"}  # a Python may lack the last two
 
 
@@ -84,13 +87,15 @@ def split_chunks(
     is_skipping = False
     unended_bytes = 0
     for chunk in chunks:
-        unended_bytes = 0 if b"\n" in chunk else unended_bytes + len(chunk)
+        continuation, line_ending, _ = chunk.partition(b"\n")
+        unended_bytes += len(continuation)
         if unended_bytes >= endless_bytes:
-            found = "no line ending" if chunk.strip(b"\0") else "only zero bytes"
+            found = "no line ending" if continuation.strip(b"\0") else "only zero bytes"
             raise UnreadableError(f"not text: found {found} in {format_size(endless_bytes)}")
-        # A log that was truncated while its writer kept its offset begins with zero bytes.
         parts = (pending + chunk).split(b"\n")
-        *ended, pending = (part.lstrip(b"\0").removeprefix(codecs.BOM_UTF8) for part in parts)
+        if line_ending:
+            unended_bytes = len(parts[-1])
+        *ended, pending = (_LEADING_ZEROS_AND_MARKS.sub(b"", part, count=1) for part in parts)
         lines: list[bytes | None] = []
         for line in ended:
             lines.append(None if is_skipping or len(line) > max_line_bytes else line.removesuffix(b"\r"))

@@ -3,8 +3,9 @@
 import bz2
 import gzip
 import lzma
+from codecs import BOM_UTF8
 from collections.abc import Iterator
-from itertools import repeat
+from itertools import batched, product, repeat
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,40 @@ PACKERS = {"log": bytes, "log.gz": gzip.compress, "log.1.XZ": lzma.compress, "lo
 
 def split_lines(chunks, max_line_bytes, **limits):
     return (line for lines, _ in split_chunks(chunks, max_line_bytes, **limits) for line in lines)
+
+
+def cut_in_every_way(data: bytes) -> Iterator[list[bytes]]:
+    """Yield `data` as single bytes, and as two chunks for each place at which it can be cut."""
+    yield [data[at : at + 1] for at in range(len(data))]
+    for at in range(len(data)):
+        yield [data[:at], data[at:]]
+
+
+@pytest.mark.parametrize(
+    "start", [BOM_UTF8 + bytes(9), bytes(9) + BOM_UTF8, 3 * BOM_UTF8, 3 * (BOM_UTF8 + b"\0")]
+)
+def test_zero_bytes_and_marks_before_a_line_are_dropped_in_any_order(start: bytes) -> None:
+    for chunks in cut_in_every_way(start + b"a\0\n" + start + b"b" + BOM_UTF8):
+        assert list(split_lines(chunks, 4)) == [b"a\0", b"b" + BOM_UTF8]
+
+
+def test_lines_do_not_depend_on_where_chunks_end() -> None:
+    pieces = (BOM_UTF8, BOM_UTF8[:2], b"\xff\xfe", b"\0", b"\r", b"\n", b"x")
+    for data in map(b"".join, product(pieces, repeat=4)):
+        whole = list(split_lines([data], 3))
+        for chunks in cut_in_every_way(data):
+            assert list(split_lines(chunks, 3)) == whole, chunks
+
+
+def test_the_limit_of_an_endless_line_does_not_depend_on_where_chunks_end() -> None:
+    for size in range(1, 9):
+        short, endless = (
+            [bytes(chunk) for chunk in batched(b"a\n" + b"x" * length + b"\n", size, strict=False)]
+            for length in (7, 8)
+        )
+        assert list(split_lines(short, 3, endless_bytes=8)) == [b"a", None]
+        with pytest.raises(UnreadableError, match="no line ending"):
+            list(split_lines(endless, 3, endless_bytes=8))
 
 
 @pytest.mark.parametrize("name", PACKERS)
