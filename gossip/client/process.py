@@ -195,9 +195,6 @@ class NodeProcess:
         """Wait a while for the node's exit. Safe in a signal handler, because it avoids Popen's lock."""
         if self._popen is None:
             return
-        if not hasattr(os, "waitid"):  # macOS with Python 3.12 or earlier
-            wait_or_kill(self._popen, _STOP_TIMEOUT_S)
-            return
         # A node on a hung disk never exits. gevent patches `time.sleep`, which then fails in a handler.
         options = os.WEXITED | os.WNOWAIT | (os.WNOHANG if hasattr(signal, "sigtimedwait") else 0)
         deadline = time.monotonic() + _STOP_TIMEOUT_S

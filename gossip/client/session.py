@@ -88,7 +88,7 @@ class NodeSession:
         """
         _sessions.add(self)
         workers = sys.modules.get("multiprocessing.util")
-        if workers is not None:  # multiprocessing's forked workers skip `atexit`
+        if workers is not None:  # multiprocessing's workers drop the `atexit` handlers that they inherit
             self._finalizer = workers.Finalize(None, self.close, exitpriority=10)
         celery = sys.modules.get("celery.signals")
         if celery is not None:  # so do Celery's workers
@@ -243,7 +243,7 @@ _sessions: set[NodeSession] = set()  # open sessions, to be closed when the inte
 def _close_all_sessions(**_: object) -> None:
     """Stop all of this process's nodes in parallel and wait for them. Accepts Celery's signal arguments."""
     is_interactive = hasattr(sys, "ps1")  # the prompt survives exceptions
-    uncaught = None if is_interactive else getattr(sys, "last_value", None)
+    uncaught = None if is_interactive else getattr(sys, "last_exc", None)
     for process in filter(None, [session.process for session in list(_sessions)]):
         process.exit_error = uncaught
         process.begin_stop()

@@ -9,7 +9,6 @@ The patterns are not compiled here, because a node without checks needs none of 
 
 from typing import Final
 
-# No group is possessive, because Python 3.11.2 matches such groups wrongly.
 _LABEL: Final = r"(?:'(?:[^']|'')+'|[^\s'=|]++)"
 _WITHOUT_THRESHOLDS: Final = rf"{_LABEL}=(?:[U…]|[-+]?[\d.,]++(?:[eE][-+]?\d+)?[^\s\d|;=]*+);?(?:\s++|$)"
 # Thresholds are unmistakable, so their value and the data after them may be malformed, as with many plugins.

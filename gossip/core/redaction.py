@@ -31,9 +31,8 @@ _QUERY_VALUE = re.compile(r"(?<==)[^&]+|(?<![^&])[^=&]+(?![^&])")
 _HEADER = re.compile(r"""(?i)((?<![\w.-])[\w-]{0,40}(?:authorization|cookie|key|token):\s*)[^\s"'][^"']*""")
 _SINK_HEADER = re.compile(r"""(?i)(?<=[?#&])(header=[\w-]+(?::|%3a)) *+(?:[a-z]++ ++)?[^&\s"']+""")
 # A check's header ends only at the next option or a closing quote, so that a malformed one is hidden too.
-# The name is in an atomic group, because Python 3.11.2 matches the equivalent `(?:...)?+` wrongly.
 _CHECK_HEADER = re.compile(
-    r"""(?i)(?<=[#&])(headers?=(?>[\w-]+(?::|%3a)|))(?!…).+?"""
+    r"""(?i)(?<=[#&])(headers?=(?:[\w-]+(?::|%3a))?+)(?!…).+?"""
     r"""(?=&[a-z_]+=|["'][,:;}\]]|["']?$)"""
 )
 _OPTION = re.compile(

@@ -2,7 +2,7 @@
 
 Each subcommand builds its parser inside its entry point. The generator therefore starts the entry point and
 intercepts the parser before it parses anything. The page is rendered from the parser's actions rather than by
-argparse, whose layout depends on the Python version and on the terminal.
+argparse, whose layout depends on the terminal.
 """
 
 import argparse
@@ -144,7 +144,6 @@ def _render_subcommand(
 
 def _render_usage(parser: CommandLineParser) -> list[str]:
     """Return the parser's own usage, or else its required arguments, as a code block; or nothing."""
-    # Python 3.11 counts `[HOST...]` as required, and later versions do not.
     shown = [each for each in _visible_actions(parser) if each.required or each.nargs == "*"]
     required = [*map(_format_action, shown)]
     usage = parser.usage or (" ".join([parser.prog, *required, "[options]"]) if required else "")

@@ -16,7 +16,6 @@ from gossip.core.redaction import redact_secrets
 from gossip.core.text import printable
 
 _VALUE_MAX = 80
-_REPEATED_METAVAR = re.compile(r"^(  -\w) (\S+)(, --[\w-]+ \2)", re.MULTILINE)  # `-c FILE, --config FILE`
 _OPTION_SYNONYMS = {  # similar programs' names for our options
     **{theirs: f"--{ours}" for theirs, ours in SYNONYMS.items()},
     **dict.fromkeys(("label", "labels"), "--tag"),
@@ -173,11 +172,7 @@ class CommandLineParser(argparse.ArgumentParser):
         return _RecordingGroup(super().add_mutually_exclusive_group(**kwargs), self.actions)
 
     def format_help(self) -> str:
-        """Return the help. An option with two names is `-c, --config FILE` on every Python, as on 3.13."""
-        text = _REPEATED_METAVAR.sub(
-            lambda found: (found[1] + found[3]).ljust(len(found[0])), super().format_help()
-        )
-        return adapt_references(re.sub(r" +\n", "\n", text))
+        return adapt_references(super().format_help())
 
     def print_help(self, file: Any = None) -> None:
         terminal.print_lines_to(file or sys.stdout, [self.format_help().removesuffix("\n")])

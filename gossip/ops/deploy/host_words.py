@@ -21,11 +21,10 @@ SECTIONS: Final = {*_FIXED_SECTIONS, *OPEN_TABLES}
 _WORD: Final = re.compile(r"""(?:"[^"]*"|'[^']*'|[“”„][^“”„]*[“”„]|[^\s"'“”„])+\s*""")
 _QUOTED: Final = re.compile(r""""([^"]*)"|'([^']*)'|[“”„]([^“”„]*)[“”„]""")
 _KEY: Final = re.compile(r"""((?:"[^"=]*"|'[^'=]*'|[^\s"'“”„=])+)=""")
-# No group is possessive, because Python 3.11.2 matches such groups wrongly.
 _TOML_TOKEN: Final = re.compile(
     r"""
-    "{3} (?:\\.|[^"\\]|"(?!""))* "{3,5} | '{3} (?:[^']|'(?!''))* '{3,5}  # strings in triple quotes
-    | " (?:\\.|[^"\\])* " | '[^']*+'
+    "{3} (?:\\.|[^"\\]|"(?!""))*+ "{3,5} | '{3} (?:[^']|'(?!''))*+ '{3,5}  # strings in triple quotes
+    | " (?:\\.|[^"\\])*+ " | '[^']*+'
     | [\[\]{}] | [^\[\]{}"'\\]++
     """,
     re.VERBOSE | re.DOTALL,

@@ -6,7 +6,7 @@ unless `_EVENT_FIELD_DOCS` overrides it. An event's own description is the docst
 
 from collections.abc import Mapping
 from enum import StrEnum
-from types import NoneType, UnionType
+from types import NoneType
 from typing import Any, Final, Literal, Union, get_args, get_origin, get_type_hints
 
 from gossip.core.events import Event
@@ -252,7 +252,7 @@ def fields_of(event: type[Event]) -> list[tuple[str, Any, bool]]:
     for attribute, name in zip(event.__struct_fields__, event.__struct_encode_fields__, strict=True):
         hint = hints[attribute]
         is_optional = False
-        if get_origin(hint) in (Union, UnionType) and NoneType in get_args(hint):
+        if get_origin(hint) is Union and NoneType in get_args(hint):
             (hint,) = [part for part in get_args(hint) if part is not NoneType]
             is_optional = True
         fields.append((name, hint, is_optional))

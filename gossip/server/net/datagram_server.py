@@ -14,12 +14,10 @@ from typing import Any, Final
 from gevent import socket
 from gevent.server import DatagramServer
 
-from gossip.common.util.system import HAS_DEFER_ACCEPT, try_setsockopt
+from gossip.common.util.system import try_setsockopt
 
 _REQUEST_BYTES: Final = 8192
 _ANCILLARY_BYTES: Final = 64
-# Python 3.11 has no name for Linux's option.
-_IP_PKTINFO: Final = getattr(socket, "IP_PKTINFO", 8 if HAS_DEFER_ACCEPT else None)
 _IPV4_INFO: Final = struct.Struct("I4s4s")  # in_pktinfo: interface, source to use, destination
 _IPV6_INFO: Final = struct.Struct("16sI")  # in6_pktinfo: address, interface
 _LINK_LOCAL: Final = IPv6Network("fe80::/10")
@@ -39,8 +37,8 @@ class ReplyingDatagramServer(DatagramServer):  # type: ignore[misc]
         super().__init__(sock, self._reply, spawn=None)
         self._answer = answer
         host = sock.getsockname()[0]
-        if host == "0.0.0.0" and _IP_PKTINFO is not None:
-            try_setsockopt(sock, socket.IPPROTO_IP, _IP_PKTINFO, 1)
+        if host == "0.0.0.0" and hasattr(socket, "IP_PKTINFO"):  # FreeBSD lacks it
+            try_setsockopt(sock, socket.IPPROTO_IP, socket.IP_PKTINFO, 1)
         elif host == "::" and hasattr(socket, "IPV6_RECVPKTINFO"):  # covers IPv4 clients too
             try_setsockopt(sock, socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
 

@@ -116,7 +116,7 @@ class PeerStream:
         is_verified: Callable[[], bool] = lambda: True,
     ) -> None:
         self._tls = None if isinstance(connection, socket.socket) else cast("TlsConnection", connection)
-        self._sock = cast("socket.socket", connection) if self._tls is None else self._tls.sock
+        self._sock = cast(socket.socket, connection) if self._tls is None else self._tls.sock
         self._sock.settimeout(0.0)  # the ticker and the watchers use the socket too, and must not block
         try_setsockopt(self._sock, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._partial_line = received  # bytes not yet split into lines

@@ -427,7 +427,7 @@ def test_a_forked_child_works_and_does_not_keep_the_node_alive(cluster: Cluster,
     program = Program(tmp_path, FORKING, cluster.address)
     try:
         program.wait_for("has stopped; create a new Cluster")
-        assert "2 the node at " in program.printed  # newer Pythons warn of the fork first
+        assert "2 the node at " in program.printed  # Python warns of the fork first
     finally:
         program.end()
 
@@ -464,7 +464,7 @@ def test_forked_workers_see_current_members_and_do_not_stop_the_node(
     program = Program(tmp_path, WORKERS, cluster.address)
     try:
         program.popen.wait(DEADLINE_S)
-        lines = [line for line in program.printed.splitlines() if "fork()" not in line]  # newer Pythons warn
+        lines = [line for line in program.printed.splitlines() if "fork()" not in line]  # Python's warning
         for state in (2, 4):
             assert lines[:4] == [
                 f"first {state} {state}",

@@ -34,7 +34,7 @@ def test_the_crl_revokes_the_certificate(tmp_path: Path) -> None:
 
 @needs("openssl")
 def test_certificates_pass_strict_verification(tmp_path: Path) -> None:
-    """Python 3.13 is strict by default, and older versions are on request."""
+    """The standard library's default contexts are strict."""
     run_commands(tmp_path, MAKING)
     files = {
         key: str(tmp_path / f"{name}.pem") for key, name in (("cert", "n1"), ("key", "n1-key"), ("ca", "ca"))
@@ -43,8 +43,6 @@ def test_certificates_pass_strict_verification(tmp_path: Path) -> None:
     answering, calling = (
         stdlib_context(settings, each) for each in (ssl.Purpose.CLIENT_AUTH, ssl.Purpose.SERVER_AUTH)
     )
-    for context in (answering, calling):
-        context.verify_flags |= ssl.VERIFY_X509_STRICT
     calling.check_hostname = True
     to_answerer, to_caller = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = [
