@@ -161,8 +161,8 @@ def shutdown_and_drain(sock: Any, *, may_reset: bool = False) -> Ending:
 def _drain_to_close_notify(sock: Any) -> bool:
     """Read until close_notify, or return False if TCP ends cleanly without one. Raises OSError after a reset.
 
-    TLS reads only while bytes are waiting, because it cannot tell how TCP has ended: Python 3.11.2 takes a
-    clean end for close_notify, and 3.11.7 reports a clean end and a reset alike.
+    TLS reads only while bytes are waiting. At the end of TCP it would try to send an alert, and that write
+    would consume the error of a reset that followed the end, which `_wait_for_tcp_close` must see.
     """
     sock.suppress_ragged_eofs = False
     sock.settimeout(0.0)
@@ -186,8 +186,8 @@ def _wait_for_tcp_close(sock: Any) -> None:
     """Wait briefly until the peer closes the connection or sends a full buffer. Raises OSError after a reset.
 
     A reset is the only sign that a collector has closed with unread events, as rsyslog does when it refuses
-    a certificate. TLS must not read before this check: the kernel reports a reset only once, and some Pythons
-    (3.11.7) turn it into an ordinary end of file.
+    a certificate. Reading is not enough: a reset that follows close_notify or the end of TCP leaves an
+    ordinary end of file, and shows only in the socket's error.
     """
     with suppress(TimeoutError):
         wait_read(sock.fileno(), _TCP_CLOSE_S)  # always yields, so a flood does not block the hub
@@ -209,8 +209,7 @@ def _is_at_end(sock: Any) -> bool:
 def _send_close_notify(sock: Any) -> bool:
     """End TLS in this direction only, and return whether the peer has yet to end its own.
 
-    The caller must half-close next. If `unwrap` waits for the peer's close_notify, some Pythons (3.11.2) send
-    a second one, which resets the connection.
+    Does not wait for the peer's close_notify, because the caller must half-close next.
     """
     if hasattr(socket, "TCP_CORK"):
         # Send close_notify together with the half-close. Otherwise a quick collector answers and resets
