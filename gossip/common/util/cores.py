@@ -9,7 +9,7 @@ from pathlib import Path
 
 def count_usable_cores(root: Path = Path("/")) -> int:
     """Return the cores that the CPU affinity and all cgroup quotas allow. `root` contains /proc and /sys."""
-    cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    cores = os.process_cpu_count() or 1
     with suppress(OSError, ValueError):  # only Linux has cgroups
         cores = min([cores, *_read_quotas(root)])
     return cores

@@ -23,16 +23,7 @@ LINUX_ONLY = {
     ),
     os: (
         *("eventfd", "getrandom", "memfd_create", "pidfd_open", "pipe2", "posix_fadvise", "posix_fallocate"),
-        *(
-            "sched_getaffinity",
-            "sched_setaffinity",
-            "setns",
-            "splice",
-            "unshare",
-            "waitid",
-            "O_PATH",
-            "O_TMPFILE",
-        ),
+        *("sched_getaffinity", "sched_setaffinity", "setns", "splice", "unshare", "O_PATH", "O_TMPFILE"),
     ),
     resource: ("prlimit",),
     select: tuple(name for name in dir(select) if name.lower().startswith("epoll")),
@@ -129,6 +120,7 @@ fcntl.ioctl, resource.getrlimit, resource.setrlimit = ioctl, getrlimit, setrlimi
 soft, hard = _getrlimit(resource.RLIMIT_NOFILE)
 _setrlimit(resource.RLIMIT_NOFILE, (min(soft, FILES), hard))
 os.posix_spawnp = posix_spawnp
+os.process_cpu_count = os.cpu_count  # as `os` defines it where there is no `sched_getaffinity`
 select.PIPE_BUF = 512
 builtins.open = io.open = without_proc(open)
 for name in ("open", "stat", "listdir", "scandir"):

@@ -22,7 +22,7 @@ from gossip.lab.sim import workers
     ],
 )
 def test_the_lowest_limit_counts(tmp_path, monkeypatch, cgroup, files, cores):
-    monkeypatch.setattr(os, "sched_getaffinity", lambda _: range(8), raising=False)
+    monkeypatch.setattr(os, "process_cpu_count", lambda: 8)
     texts = {"proc/self/cgroup": cgroup} | {f"sys/fs/cgroup/{name}": text for name, text in files.items()}
     for name, text in texts.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
@@ -31,7 +31,7 @@ def test_the_lowest_limit_counts(tmp_path, monkeypatch, cgroup, files, cores):
 
 
 def test_load_and_sim_use_only_their_cores(monkeypatch):
-    monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0}, raising=False)
+    monkeypatch.setattr(os, "process_cpu_count", lambda: 1)
     sim = argparse.ArgumentParser()
     workers.add_arguments(sim)
     assert sim.parse_args([]).jobs == parse_options(["--spawn"]).processes == 1
