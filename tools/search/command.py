@@ -13,7 +13,7 @@ from argparse import ArgumentTypeError, Namespace
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor
 from functools import partial
-from itertools import count, islice
+from itertools import batched, count, islice
 from random import Random
 from typing import Any, NamedTuple
 
@@ -205,7 +205,7 @@ def main(argv: Sequence[str]) -> int:
 
 def _map_seeds(pool: Executor, play: Callable[[int], list[str]], seeds: Iterator[int]) -> Iterator[list[str]]:
     """Yield `play(seed)` in order, submitting in batches because `seeds` may be infinite."""
-    while some := [*islice(seeds, _BATCH)]:
+    for some in batched(seeds, _BATCH, strict=False):
         # Not `map`: after Ctrl-C it cancels runs that have ended already, and the pool complains.
         for played in [pool.submit(play, seed) for seed in some]:
             yield played.result()

@@ -17,6 +17,7 @@ import traceback
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack, redirect_stderr, redirect_stdout, suppress
 from functools import partial
+from itertools import batched
 from typing import Any
 
 import gevent
@@ -575,9 +576,8 @@ class Prompt:
     def _print(self, lines: Iterable[str], kind: str = "") -> None:
         """Print the queued notices, which are older, and then `lines`, with `kind` as their default style."""
         self._print_notices()
-        lines = list(lines)
-        for start in range(0, len(lines), _LINES_PER_WRITE):
-            self._write_lines(lines[start : start + _LINES_PER_WRITE], kind)
+        for batch in batched(lines, _LINES_PER_WRITE, strict=False):
+            self._write_lines(batch, kind)
 
     def _write_lines(self, lines: Iterable[str], kind: str = "") -> None:
         """Write lines at once, wrapped to the terminal and styled by their own kind, or else by `kind`."""

@@ -4,6 +4,7 @@ The JSON keys are a released interface.
 """
 
 from collections.abc import Mapping, Sequence
+from itertools import batched
 from math import ceil
 from typing import Any, Final, NamedTuple
 
@@ -270,7 +271,7 @@ def format_chart(intervals: Sequence[Interval]) -> list[str]:
     if len(intervals) < 2:
         return []
     step = ceil(len(intervals) / _WIDTH)
-    groups = [intervals[at : at + step] for at in range(0, len(intervals), step)]
+    groups = list(batched(intervals, step, strict=False))
     repeat = min(_COLUMNS_PER_SECOND_MAX, _WIDTH // len(groups))
     rows = {
         "answered/s": [min(each.pulls_per_s for each in group) for group in groups],

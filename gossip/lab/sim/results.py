@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import batched
 from typing import Any
 
 from msgspec import Struct
@@ -243,7 +244,7 @@ def _format_poisoning(shares: Sequence[float]) -> str:
     if not most:
         return "nothing: no honest node believed a false entry"
     step = -(-len(shares) // _BARS_MAX)
-    bars = "".join(_BARS[min(7, int(8 * max(shares[at : at + step])))] for at in range(0, len(shares), step))
+    bars = "".join(_BARS[min(7, int(8 * max(group)))] for group in batched(shares, step, strict=False))
     return f"{most:.1%} of beliefs at worst, {shares[-1]:.1%} at the end  {bars}"
 
 
