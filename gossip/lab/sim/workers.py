@@ -2,9 +2,10 @@
 
 import argparse
 import os
+import sys
 from concurrent.futures import Executor, ProcessPoolExecutor
 from importlib import import_module
-from multiprocessing import parent_process
+from multiprocessing import get_context, parent_process
 from signal import SIG_DFL, SIGINT, signal
 from threading import Thread
 
@@ -29,7 +30,10 @@ def create_executor(jobs: int, dask: str | None) -> Executor:
     Raise ConfigError if Dask is not installed or the scheduler cannot be reached.
     """
     if dask is None:
-        return ProcessPoolExecutor(jobs, initializer=init_worker)
+        # With the default, a fork server, a run that is killed ends with a warning about leaked semaphores.
+        # Forking is safe here, as no thread has started yet, except with the system libraries of macOS.
+        context = get_context("spawn" if sys.platform == "darwin" else "fork")
+        return ProcessPoolExecutor(jobs, context, init_worker)
     try:
         client = import_module("distributed").Client(dask)
     except ModuleNotFoundError:

@@ -1,6 +1,7 @@
 """Where simulations run: in one process or in several. `tests/outside/test_dask.py` has a Dask cluster."""
 
 import os
+import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -39,15 +40,18 @@ def test_a_run_that_is_killed_takes_its_processes_along() -> None:
         stat = Path(f"/proc/{pid}/stat")
         return stat.exists() and ") Z " not in stat.read_text()
 
-    running = launch.start([*GOSSIPD, "sim", "--nodes", "100", "--trials", "9", "--jobs", "2"])
+    running = launch.start(
+        [*GOSSIPD, "sim", "--nodes", "100", "--trials", "9", "--jobs", "2"], stderr=subprocess.PIPE
+    )
     children = Path(f"/proc/{running.pid}/task/{running.pid}/children")
     try:
         wait_until(lambda: len(children.read_text().split()) == 2, "two processes")
         started = children.read_text().split()
     finally:
         running.kill()
-        running.wait()
+        _, errors = running.communicate()
     wait_until(lambda: not any(map(is_running, started)), "their end")
+    assert not errors
 
 
 def test_runs_after_a_violation_are_not_reported(

@@ -54,7 +54,7 @@ def test_a_node_that_believes_liars_is_caught(
 ) -> None:
     assert run_scenario(FORGING).violation is None
     believe_hearsay(monkeypatch)
-    monkeypatch.setattr(workers, "ProcessPoolExecutor", lambda jobs, initializer: ThreadPoolExecutor(jobs))
+    monkeypatch.setattr(workers, "ProcessPoolExecutor", lambda jobs, *_: ThreadPoolExecutor(jobs))
     argv = ["--nodes", "12", "--liars", "0.3", "--attack", "forge", "--seed", "5", "--trials=9", "--json"]
     assert main(argv) == 1
     out, error = capsys.readouterr()
@@ -184,7 +184,7 @@ def test_a_failed_random_cluster_prints_its_repeat_command(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     believe_hearsay(monkeypatch)
-    monkeypatch.setattr(workers, "ProcessPoolExecutor", lambda jobs, initializer: ThreadPoolExecutor(jobs))
+    monkeypatch.setattr(workers, "ProcessPoolExecutor", lambda jobs, *_: ThreadPoolExecutor(jobs))
     scenarios = ((seed, search.generate_scenario(seed)) for seed in range(1, 60, 2))
     seed = next(seed for seed, drawn in scenarios if drawn.attack == "forge" and drawn.liars)
     again = f"--clusters --seed {seed} --seeds 1"
