@@ -22,7 +22,7 @@ from gossip.common.config.receivers import parse_receiver
 from gossip.common.config.sinks import Sink, list_sinks, needs_spool, parse_sink
 from gossip.common.util.disk import call_disk
 from gossip.common.util.formatting import abbreviate, format_value
-from gossip.common.util.paths import expand_path
+from gossip.common.util.paths import expand_path, read_file_mode
 from gossip.common.util.standard_ssl import describe_replaced_ssl
 from gossip.core.redaction import format_setting, redact_command
 from gossip.core.settings import Settings, resolve_checks
@@ -221,7 +221,7 @@ def _absolute(text: str) -> Path:
 
 def _will_be_created(directory: Path, created: Sequence[Path]) -> bool:
     """Return whether a directory is missing now, but is among those `created` or one of their parents."""
-    return not _file_mode(directory) and any(
+    return not read_file_mode(directory) and any(
         each.is_relative_to(_absolute(str(directory))) for each in created
     )
 
@@ -229,17 +229,6 @@ def _will_be_created(directory: Path, created: Sequence[Path]) -> bool:
 def _may_access(path: Path, mode: int) -> bool:
     """Like `os.access`, but count capabilities too, as opening a file does."""
     return os.access(path, mode, effective_ids=os.access in os.supports_effective_ids)
-
-
-def _file_mode(path: Path) -> int:
-    """Return a file's `st_mode`, or 0 if it does not exist; raise OSError if it cannot be examined.
-
-    From Python 3.14, `Path.exists()` no longer distinguishes these two cases.
-    """
-    try:
-        return path.stat().st_mode
-    except FileNotFoundError, NotADirectoryError:
-        return 0
 
 
 def _explain_denial(path: Path, name: str) -> str:
@@ -261,7 +250,7 @@ def _why_unwritable(directory: Path, created: Sequence[Path]) -> str:
 def _file_problem(text: str, created: Sequence[Path]) -> str:
     """Return why the log file at this path could not be opened for writing, or ""."""
     path = Path(text).expanduser()
-    mode = _file_mode(path)
+    mode = read_file_mode(path)
     if stat.S_ISDIR(mode) or _will_be_created(path, created):
         return "is a directory; expected a file"
     if mode:
@@ -275,7 +264,9 @@ def _directory_problem(text: str) -> str:
     """Return why the directory at this path could be neither written to nor created, or ""."""
     path = Path(text).expanduser().absolute()
     existing = next(
-        directory for directory in (path, *path.parents) if _file_mode(directory) or directory.is_symlink()
+        directory
+        for directory in (path, *path.parents)
+        if read_file_mode(directory) or directory.is_symlink()
     )
     if existing.is_dir() and _may_access(existing, os.W_OK | os.X_OK):
         return ""
@@ -287,7 +278,7 @@ def _directory_problem(text: str) -> str:
 def _socket_problem(text: str, created: Sequence[Path]) -> str:
     """Return why the control socket could not be created at this path, or ""."""
     path = Path(text).expanduser()
-    mode = _file_mode(path)
+    mode = read_file_mode(path)
     if (mode and not stat.S_ISSOCK(mode)) or _will_be_created(path, created):
         return "is not a socket; choose another path"
     why = _why_unwritable(path.parent, created)

@@ -13,6 +13,7 @@ from typing import NamedTuple
 import msgspec
 
 from gossip.common.config.data_dir import find_files_of_former_address
+from gossip.common.util.paths import read_file_mode
 from gossip.core.events import Event
 from gossip.core.snapshot import Snapshot
 from gossip.core.wire.address import Address
@@ -49,7 +50,7 @@ class SnapshotHeader(msgspec.Struct):
 def find_snapshot(directory: Path, address: Address) -> Path | None:
     """Return the file that is most likely the snapshot of the node at `address`, even if it has moved."""
     own = directory / f"{address.file_name}.json"
-    if own.exists():
+    if read_file_mode(own):
         return own
     if former := find_files_of_former_address(directory, address, own.suffix):
         return former[0]

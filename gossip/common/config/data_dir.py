@@ -12,6 +12,7 @@ from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
 
+from gossip.common.util.paths import read_file_mode
 from gossip.core.text import describe_error, printable
 from gossip.core.wire.address import Address
 
@@ -28,7 +29,7 @@ def find_files_of_former_address(directory: Path, own: Address, suffix: str) -> 
     }
     on_other_ips = {path: address for path, address in found.items() if address and address.host != own.host}
     matches = [path for path, address in on_other_ips.items() if address.port == own.port]
-    if not matches and len(on_other_ips) == 1 and not (directory / f"{own.file_name}{suffix}").exists():
+    if not matches and len(on_other_ips) == 1 and not read_file_mode(directory / f"{own.file_name}{suffix}"):
         matches = [*on_other_ips]
     return sorted(matches, key=lambda path: -path.stat().st_mtime)
 
@@ -39,7 +40,7 @@ def find_abandoned_spools(directory: Path, own: Address) -> list[Path]:
     A node that moves renames its snapshot first, so a spool that still has a snapshot is another node's.
     """
     spools = find_files_of_former_address(directory, own, ".spool")
-    return [spool for spool in spools if not spool.with_suffix(".json").exists()]
+    return [spool for spool in spools if not read_file_mode(spool.with_suffix(".json"))]
 
 
 def set_files_aside(directory: Path, paths: Iterable[Path]) -> Path:

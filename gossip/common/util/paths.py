@@ -1,4 +1,4 @@
-"""Expand paths that users write in settings, where no shell does it for them."""
+"""Expand paths that users write in settings, where no shell does it for them, and examine files."""
 
 import os
 import re
@@ -24,6 +24,18 @@ def to_filesystem_text(text: str) -> str:
     except UnicodeEncodeError:
         return os.fsdecode(text.encode("utf-8", "surrogateescape"))
     return text
+
+
+def read_file_mode(path: os.PathLike[str]) -> int:
+    """Return a file's `st_mode`, or 0 if it does not exist. Raises OSError if it cannot be examined.
+
+    `Path.exists` and `Path.is_file` return False in both cases. That is wrong for a caller that would then
+    replace or abandon the file's data, only because the disk failed for a moment.
+    """
+    try:
+        return os.stat(path).st_mode
+    except FileNotFoundError, NotADirectoryError:
+        return 0
 
 
 def open_private(path: str, flags: int) -> int:

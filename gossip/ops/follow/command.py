@@ -33,7 +33,7 @@ from gossip.common.control.targets import AmbiguousNodeError
 from gossip.common.control.waiting import why_waiting
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.usage.selector import parse_selector
-from gossip.common.util.paths import expand_path
+from gossip.common.util.paths import expand_path, read_file_mode
 from gossip.common.util.program import list_shipped_directory
 from gossip.common.util.terminal import print_error, print_note, redirect_to_null
 from gossip.common.util.text_file import UnreadableError, read_verbatim
@@ -471,7 +471,7 @@ class Follower:
             _roll_back(path)
             self._remember_permissions()
             # Bytes that are not valid UTF-8 are preserved.
-            previous = None if path is None or not path.exists() else read_verbatim(path, OUTPUT_MAX)
+            previous = None if path is None or not read_file_mode(path) else read_verbatim(path, OUTPUT_MAX)
             text = self._template.render(view, self._args.tag, previous or "")
             if not self._has_rendered and (note := describe_idle_tags(view, self._args.tag)):
                 print_note(note)

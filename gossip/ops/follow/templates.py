@@ -11,6 +11,7 @@ renamed.
 import json
 import os
 import re
+import stat
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -23,7 +24,7 @@ from gossip.common.control.client import LIVE_STATUSES
 from gossip.common.control.members import TemplateMember, list_former, members_from_view
 from gossip.common.control.rows import ClusterView
 from gossip.common.usage.selector import Selector, SelectorError, parse_selector
-from gossip.common.util.paths import expand_path
+from gossip.common.util.paths import expand_path, read_file_mode
 from gossip.common.util.program import list_shipped_directory
 from gossip.common.util.text_file import TEMPLATE_MAX, UnreadableError, read_text
 from gossip.common.util.typos import find_filter_typo
@@ -69,7 +70,7 @@ class _Loader(jinja2.FileSystemLoader):
         """Return a template's text, its path, and a function that returns whether the file is unchanged."""
         path = Path(self.searchpath[0], *split_template_path(template))
         problem = ""
-        if not path.is_file():
+        if not stat.S_ISREG(read_file_mode(path)):
             raise jinja2.TemplateNotFound(template)
         version = _identify_version(path)
         try:

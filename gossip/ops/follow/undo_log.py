@@ -17,6 +17,7 @@ from threading import Event, Thread
 from typing import NamedTuple
 
 from gossip.common.util.atomic_file import sync_directory
+from gossip.common.util.paths import read_file_mode
 from gossip.ops.follow.marker import open_directly
 from gossip.ops.follow.output_file import Permissions, list_outputs_with, write_file, write_private_file
 
@@ -68,7 +69,7 @@ def roll_back_unvalidated(output: Path) -> bool:
     undo = _read(output)
     if undo is None:
         return False
-    if not output.exists() or _digest(output.read_bytes()) != undo.digest:
+    if not read_file_mode(output) or _digest(output.read_bytes()) != undo.digest:
         discard(output)
         return False
     restore(output, undo.previous if undo.state == _EXISTED else None)

@@ -29,6 +29,7 @@ from msgspec import Struct
 
 from gossip.common.config.data_dir import quarantine_file
 from gossip.common.config.sinks import Sink
+from gossip.common.util.paths import read_file_mode
 from gossip.core.backoff import backoff_s, full_jitter
 from gossip.core.events import Event
 from gossip.core.settings import LogSettings
@@ -138,7 +139,7 @@ class Shipper:
         self._refused_path = spool.directory / f"{sink.key}{REFUSED_SUFFIX}"
         found = load_offset(self._offset_path)
         self._has_offset = found is not None
-        self._is_offset_damaged = found is None and self._offset_path.exists()
+        self._is_offset_damaged = found is None and bool(read_file_mode(self._offset_path))
         if self._is_offset_damaged:
             with suppress(OSError):
                 quarantine_file(self._offset_path)

@@ -13,6 +13,7 @@ from gossip.common.control.rows import ClusterView
 from gossip.common.util.program import list_shipped_directory
 from gossip.ops.follow.templates import Template, TemplateError, strip_managed_blocks
 from tests.support.doc_samples import sample
+from tests.support.faulty_disk import fail_to_examine
 from tests.support.processes import free_ports
 from tests.support.rows import decode_view
 
@@ -348,3 +349,9 @@ def test_rendering_stops_when_the_output_exceeds_64_mib(render: Render) -> None:
     assert len(render(full).encode()) == 64 << 20
     with pytest.raises(TemplateError, match=r"t\.j2: the output exceeds 64 MiB"):
         render(full + "x{{ never_reached }}")
+
+
+def test_an_optional_include_that_cannot_be_examined_is_not_left_out(tmp_path: Path) -> None:
+    (tmp_path / "main.j2").write_text('{% include "rules.j2" ignore missing %}')
+    with fail_to_examine(tmp_path / "rules.j2"), pytest.raises(TemplateError, match="Input/output"):
+        Template(str(tmp_path / "main.j2"), {}).render(picture(), [], "")

@@ -11,6 +11,7 @@ import pytest
 
 from gossip.ops.follow import FollowError, exec_command, undo_log, validation
 from gossip.ops.follow.unproven import UnprovenMark
+from tests.support.faulty_disk import fail_to_examine
 from tests.support.follow_bench import THREE, TWO, Bench, look
 
 
@@ -29,6 +30,16 @@ def start_follower(directory, *args):
 
 def list_hidden(directory):
     return [path.name for path in directory.glob(".*")]
+
+
+def test_a_disk_error_does_not_discard_the_undo_log(tmp_path):
+    output = tmp_path / "out"
+    with undo_log.on_trial(output, b"unvalidated", b"good"):
+        pass
+    with fail_to_examine(output), pytest.raises(OSError, match="Input/output"):
+        undo_log.roll_back_unvalidated(output)
+    assert undo_log.roll_back_unvalidated(output)
+    assert output.read_bytes() == b"good"
 
 
 def test_a_typo_keeps_the_previous_file_until_its_repair(tmp_path, capsys):
