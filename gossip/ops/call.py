@@ -10,6 +10,7 @@ Scripts run `call` every few seconds, so it must start fast. This module therefo
 import os
 import re
 import sys
+import time
 from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
 from itertools import islice
@@ -33,6 +34,7 @@ EXIT_OK = 0
 EXIT_REFUSED = 1
 EXIT_USAGE = 2
 EXIT_NO_NODE = 3
+_EXIT_POLL_S = 0.05
 _STOP_S = 90.0  # longer than the maximum of node.shutdown_s
 _TRACE_QUEUE_MAX = 500  # trace lines buffered while standard output is blocked
 _SKIPPED_LISTED_MAX = 10
@@ -212,14 +214,16 @@ def _is_stuck(client: ControlClient) -> bool:
     """Wait for the node's process to end, as it does on a slow disk; return whether it is seen to remain."""
     from gossip.common.util.disk import HUNG_S
 
-    try:
-        fd = os.pidfd_open(client.find_local_pid())
-    except OSError, AttributeError:  # it has ended, it is in another container, or this is not Linux
-        return False
-    try:
-        return not select([fd], [], [], HUNG_S)[0]
-    finally:
-        os.close(fd)
+    # A process that has ended lists one thread until it is reaped. Any other thread is waiting for the disk.
+    # `os.pidfd_open` would need no polling, but portable builds of Python, such as conda's, lack it.
+    deadline = time.monotonic() + HUNG_S
+    with suppress(OSError, AttributeError):  # it has ended, it is in another container, or this is not Linux
+        threads = f"/proc/{client.find_local_pid()}/task"
+        while len(os.listdir(threads)) > 1:
+            if time.monotonic() >= deadline:
+                return True
+            time.sleep(_EXIT_POLL_S)
+    return False
 
 
 def _hint_at_selection(name: str, arguments: Sequence[str]) -> list[str]:
