@@ -51,6 +51,13 @@ class LoadedCertificate(Struct, frozen=True):
     parsed: Certificate
 
 
+class VerifiedCertificate(LoadedCertificate, frozen=True):
+    """A peer's certificate, with the CAs through which OpenSSL verified it."""
+
+    intermediates: tuple[bytes, ...]  # in DER
+    anchor: LoadedCertificate  # the trusted CA at which the chain ends
+
+
 class Pass(NamedTuple):
     """A private key in PEM, its certificate, and the CAs to trust. None of them is verified."""
 

@@ -15,12 +15,11 @@ from gossip.common.util.system import seconds_left, try_setsockopt
 from gossip.server.net.connection import PeerOverloadedError
 from gossip.server.net.tls.certificates import (
     Certificate,
-    LoadedCertificate,
+    VerifiedCertificate,
     format_utc,
     parse_secret_name,
     verification_error,
 )
-from gossip.server.net.tls.description import describe_peer
 from gossip.server.net.tls.errors import PlaintextPeerError, TlsError, TlsReason
 from gossip.server.net.tls.identity import TlsIdentity, describe_ssl_error
 
@@ -39,8 +38,7 @@ class TlsConnection:
     Call `handshake` first.
     """
 
-    certificate: Certificate  # the peer's verified certificate; set by `handshake`
-    certificate_der: bytes  # the same certificate, as it was received
+    peer_certificate: VerifiedCertificate  # set by `handshake`
 
     def __init__(self, sock: socket.socket, identity: TlsIdentity, *, is_server: bool) -> None:
         try_setsockopt(sock, socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -58,25 +56,25 @@ class TlsConnection:
         self._deadline = inf
 
     @property
-    def peer_certificate(self) -> LoadedCertificate:
-        """`certificate_der` together with `certificate`."""
-        return LoadedCertificate(self.certificate_der, self.certificate)
+    def certificate(self) -> Certificate:
+        """The fields of `peer_certificate`."""
+        return self.peer_certificate.parsed
 
     def settimeout(self, timeout_s: float) -> None:
         """Set one deadline for all later operations together, in seconds from now."""
         self._deadline = monotonic() + timeout_s
 
     def handshake(self) -> None:
-        """Perform the handshake, verify the peer's chain, and set `certificate`. Raise TlsError or OSError.
+        """Perform the handshake and set `peer_certificate`. Raise TlsError or OSError.
 
         Which IPs the certificate covers is not checked. A server may still reject our certificate afterwards.
         """
         while True:
             try:
                 self._tls.do_handshake()
+                self.peer_certificate = self.identity.read_peer(self._tls)
                 if self.is_server:
                     self._flush()  # a client instead sends its last flight with its first line
-                self._read_peer_certificate()
                 return
             except ssl.SSLWantReadError:
                 self._flush()
@@ -180,13 +178,6 @@ class TlsConnection:
         except ssl.SSLError as error:
             raise translate_ssl_error(error, self.identity) from None
         return b"".join(parts)
-
-    def _read_peer_certificate(self) -> None:
-        """Set `certificate` and `certificate_der`. Raise TlsError if the certificate cannot be parsed."""
-        der = self._tls.getpeercert(binary_form=True)
-        assert der is not None  # without one the handshake fails
-        self.certificate_der = der
-        self.certificate = describe_peer(self._tls)
 
     def _read_server_hello(self) -> bytes:
         """Read and return the first bytes after our ClientHello.

@@ -14,20 +14,24 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.common.util.standard_ssl import describe_replaced_ssl
+from gossip.core.bounded_dict import put_bounded
 from gossip.core.settings import TlsSettings
 from gossip.core.text import describe_error, printable
 from gossip.server.net.tls.certificates import (
     TEXT_MAX,
     Certificate,
     LoadedCertificate,
+    VerifiedCertificate,
     parse_secret_name,
     verification_error,
 )
+from gossip.server.net.tls.description import describe_peer
 from gossip.server.net.tls.errors import TlsError, TlsReason
 from gossip.server.net.tls.files import Credentials, TlsFileError, encode_pem, read_credentials
 from gossip.server.net.tls.trust_path import TrustPaths
 
 _FLIGHTS_MAX = 8  # a handshake takes three
+_RESUMABLE_PEERS_MAX = 20_480  # as many as OpenSSL caches sessions
 _DESCRIPTORS = "/proc/self/fd"
 _UNUSABLE_KEY = "EE_KEY_TOO_SMALL"  # OpenSSL also reports this for a key of an unknown type
 _KEY_MISMATCH = ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH")
@@ -44,48 +48,56 @@ class TlsIdentity(Struct, frozen=True):
     cert: Certificate
     paths: TrustPaths
     cas: tuple[Certificate, ...]
-    trusted: frozenset[
-        str | bytes
-    ]  # CAs in DER; a secret's CA by subject, as its DER differs from pass to pass
     client_context: ssl.SSLContext
     server_context: ssl.SSLContext
+    resumable_chains: dict[bytes, list[bytes]] = {}  # of TLS 1.2 clients, by leaf; all in DER
 
-    def find_revocation(self, certificate: bytes) -> TlsError | None:
-        """Return the error with which `tls.crl` refuses a verified certificate (DER), or None."""
+    def read_peer(self, endpoint: ssl.SSLObject) -> VerifiedCertificate:
+        """Return the peer's certificate as soon as `endpoint` has finished its handshake. Raise TlsError.
+
+        `ssl` cannot turn off the session cache of `server_context`, so a TLS 1.2 client can resume a session,
+        even a session that this node refused. OpenSSL then reports no chain, and the remembered one counts.
+        """
+        der = endpoint.getpeercert(binary_form=True)
+        assert der is not None  # without one the handshake fails
+        chain = endpoint.get_verified_chain() or self.resumable_chains.get(der, [])
+        # A leaf that is itself in tls.ca may be followed by CAs that are not, so the last may be no anchor.
+        anchors = [ca for each in chain for ca in self.credentials.cas if ca.der == each]
+        if not anchors:
+            raise TlsError(TlsReason.HANDSHAKE, "it resumed a session that this node has forgotten")
+        if endpoint.server_side and endpoint.version() == "TLSv1.2":
+            put_bounded(self.resumable_chains, der, chain, _RESUMABLE_PEERS_MAX)
+        intermediates = tuple(chain[1 : chain.index(anchors[-1].der)])
+        return VerifiedCertificate(der, describe_peer(endpoint), intermediates, anchors[-1])
+
+    def find_revocation(self, peer: VerifiedCertificate) -> TlsError | None:
+        """Return the error with which `tls.crl` refuses `peer` or a CA in its chain, or None."""
         if not self.credentials.crls:
             return None
         from gossip.server.net.tls.revocation import find_revocation
 
-        return find_revocation(certificate, self.credentials.crls, self.credentials.known_cas)
+        return find_revocation(peer, self.credentials.crls, self.credentials.known_cas)
 
-    def is_from_secret(self, peer: LoadedCertificate, verifier: TlsIdentity) -> bool:
-        """Return whether a trusted secret's CA signed `peer`, which OpenSSL accepted under `verifier`."""
-        secret_cas = [ca for ca in self.credentials.cas if parse_secret_name(ca.parsed.subject)]
-        return verifier.is_signed_by_any(peer, secret_cas)
+    def is_from_secret(self, peer: VerifiedCertificate) -> bool:
+        """Return whether the CA of a secret that is still trusted has signed `peer`."""
+        ca = peer.anchor.parsed.subject
+        return bool(parse_secret_name(ca)) and ca == peer.parsed.issuer and self.still_trusts(peer)
 
-    def still_trusts(self, peer: LoadedCertificate, before: TlsIdentity) -> bool:
-        """Return whether a peer certificate that OpenSSL accepted under `before` is still trusted.
+    def still_trusts(self, peer: VerifiedCertificate) -> bool:
+        """Return whether a certificate that an earlier identity accepted is unrevoked, and has a trusted CA.
 
-        After a CA has been removed, a certificate stays trusted only if a CA that remains has signed it. A
-        peer whose chain has an intermediate CA reconnects, and OpenSSL decides.
+        If its anchor is gone, a CA that signed it directly may take over, such as the anchor's renewal. A
+        longer chain must satisfy the constraints of its new anchor: the peer reconnects, and OpenSSL decides.
         """
-        if self.find_revocation(peer.der):
+        if self.find_revocation(peer):
             return False
-        return before.trusted <= self.trusted or before.is_signed_by_any(peer, self.credentials.cas)
-
-    def is_signed_by_any(self, peer: LoadedCertificate, cas: Sequence[LoadedCertificate]) -> bool:
-        """Return whether one of `cas` directly signed `peer`, which OpenSSL accepted under this identity.
-
-        In general only the signature proves that, because a CA can create an intermediate CA of any name. A
-        secret's CA cannot (its path length is 0), and is named after its key. So if this identity trusts only
-        secrets, OpenSSL has verified the signature of the very CA that `peer` names as its issuer. Names are
-        compared exactly; OpenSSL accepts other spellings too, which then match no CA.
-        """
-        if all(parse_secret_name(ca.subject) for ca in self.cas):
-            return any(ca.parsed.subject == peer.parsed.issuer for ca in cas)
+        subject = peer.anchor.parsed.subject
+        if parse_secret_name(subject):  # named after its key, while its DER differs from pass to pass
+            return any(ca.subject == subject for ca in self.cas)
         from gossip.server.net.tls.parsing import is_issued_by
 
-        return any(is_issued_by(peer.der, ca.der) for ca in cas)
+        cas = self.credentials.cas
+        return peer.anchor in cas or any(is_issued_by(peer.der, ca.der) for ca in cas)
 
     def finish_rotation(self, peer_cert: Certificate) -> TlsIdentity:
         """Finish a key rotation once a peer has presented a verified certificate of the new CA.
@@ -149,18 +161,13 @@ def load_identity(settings: TlsSettings, host: str) -> TlsIdentity:
 
 def build_identity(credentials: Credentials) -> TlsIdentity:
     """Build the client and server contexts for `credentials`. Raise ssl.SSLError if OpenSSL rejects them."""
-    cas = tuple(ca.parsed for ca in credentials.cas)
-    trusted = frozenset(
-        ca.parsed.subject if parse_secret_name(ca.parsed.subject) else ca.der for ca in credentials.cas
-    )
     chain = tuple(each.parsed for each in _chain_with_issuer(credentials))
     return TlsIdentity(
         credentials=credentials,
         chain=chain,
         cert=chain[0],
         paths=TrustPaths(credentials),
-        cas=cas,
-        trusted=trusted,
+        cas=tuple(ca.parsed for ca in credentials.cas),
         client_context=_build_context(credentials, ssl.PROTOCOL_TLS_CLIENT),
         server_context=_build_context(credentials, ssl.PROTOCOL_TLS_SERVER),
     )
@@ -172,7 +179,7 @@ def describe_ssl_error(error: ssl.SSLError) -> str:
 
 
 def _build_context(credentials: Credentials, protocol: int) -> ssl.SSLContext:
-    """Return a client or server context that requires the peer's certificate and never resumes a session."""
+    """Return a client or server context that requires the peer's certificate and issues no tickets."""
     context = ssl.SSLContext(protocol)
     context.check_hostname = False  # `policy.py` checks the peer's IP instead
     context.verify_mode = ssl.CERT_REQUIRED
@@ -237,5 +244,5 @@ def _self_test(identity: TlsIdentity) -> None:
             pass
         except ssl.SSLCertVerificationError as error:
             raise verification_error(error, identity.cas, identity.paths.find_current(time.time())) from None
-    if revocation := identity.find_revocation(identity.credentials.chain[0].der):
+    if revocation := identity.find_revocation(identity.read_peer(endpoints[0])):
         raise revocation

@@ -34,7 +34,7 @@ from gossip.server.net.connection import Connection
 from gossip.server.net.tls.certificate_hosts import CertificateHosts
 from gossip.server.net.tls.certificates import (
     Certificate,
-    LoadedCertificate,
+    VerifiedCertificate,
     describe_invalid_dates,
     format_utc,
     is_for_any_address,
@@ -111,7 +111,7 @@ class TlsPolicy:
         self.on_binding_change: Callable[[Binding], object] = lambda _: None
         self.on_trust_loss: Callable[[TrustedBindings], object] = lambda _: None
         # The latest certificate with which each peer showed a binding, and the identity that accepted it.
-        self._bindings: dict[tuple[Address, Binding], tuple[LoadedCertificate, TlsIdentity]] = {}
+        self._bindings: dict[tuple[Address, Binding], tuple[VerifiedCertificate, TlsIdentity]] = {}
         self._check_binding = check_binding
         self.settings = settings
         self._address = own
@@ -255,7 +255,7 @@ class TlsPolicy:
     def has_secret_credential(self, connection: Connection) -> bool:
         """Return whether the peer of `connection` presented a certificate from a secret, or a pass."""
         return isinstance(connection, TlsConnection) and self._identity.is_from_secret(
-            connection.peer_certificate, connection.identity
+            connection.peer_certificate
         )
 
     def log_refusal(self, client_ip: str, problem: TlsError) -> None:
@@ -272,8 +272,8 @@ class TlsPolicy:
         self._emit(TlsRefused(client_ip, str(problem.reason), problem.detail))
 
     def _verify_not_revoked(self, connection: TlsConnection) -> None:
-        """Raise TlsError if `tls.crl` refuses the peer's certificate."""
-        if error := self._identity.find_revocation(connection.certificate_der):
+        """Raise TlsError if `tls.crl` refuses the peer's certificate or a CA in its chain."""
+        if error := self._identity.find_revocation(connection.peer_certificate):
             raise error
 
     def _verify_host(self, cert: Certificate, host: str, deadline: float) -> None:
@@ -302,7 +302,7 @@ class TlsPolicy:
         if connection.identity is not self._identity:
             if connection.is_server and connection.identity.cert.binding != self.binding:
                 return False
-            if not self._identity.still_trusts(connection.peer_certificate, connection.identity):
+            if not self._identity.still_trusts(connection.peer_certificate):
                 return False
             connection.identity = self._identity  # verify once per change, not at every request
         return self._wall() < connection.certificate.not_after.timestamp()
@@ -321,7 +321,7 @@ class TlsPolicy:
             if key not in self._bindings:  # another greenlet has removed it
                 continue
             cert, verifier = self._bindings[key]
-            is_trusted = verifier is self._identity or self._identity.still_trusts(cert, verifier)
+            is_trusted = verifier is self._identity or self._identity.still_trusts(cert)
             if is_trusted and now < cert.parsed.not_after:
                 self._bindings[key] = (cert, self._identity)
             else:

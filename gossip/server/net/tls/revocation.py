@@ -7,9 +7,6 @@ an expired CRL stays in force.
 
 A CRL covers every certificate that bears its issuer's name, whichever key signed the certificate: a CA that
 changes its key keeps its name, and lists the certificates of all its keys in one CRL.
-
-Python before 3.13 does not expose a peer's intermediate certificates. So while a CRL is in use, a peer's
-certificate must be signed directly by a CA that this node knows, whose own revocation can then be checked.
 """
 
 import re
@@ -19,7 +16,7 @@ from typing import Final
 from cryptography import x509
 
 from gossip.common.util.slices import in_slices
-from gossip.server.net.tls.certificates import Crl
+from gossip.server.net.tls.certificates import Crl, VerifiedCertificate
 from gossip.server.net.tls.errors import TlsError, TlsReason
 from gossip.server.net.tls.parsing import PARSE_ERRORS, format_name, is_issued_by, load_certificate
 
@@ -50,24 +47,23 @@ def parse_crls(data: bytes, pem: str, cas: Sequence[bytes]) -> tuple[Crl, ...]:
     return crls
 
 
-def find_revocation(certificate: bytes, crls: Sequence[Crl], cas: Sequence[bytes]) -> TlsError | None:
-    """Return the error with which `crls` refuse a verified certificate, or None if they allow it.
+def find_revocation(peer: VerifiedCertificate, crls: Sequence[Crl], cas: Sequence[bytes]) -> TlsError | None:
+    """Return the error with which `crls` refuse `peer` or a CA in its chain, or None.
 
-    `cas` are the known CAs. All certificates are in DER.
+    OpenSSL ends a chain at the first trusted CA, so the known `cas` (DER) above that CA are checked too.
     """
-    chain = [certificate]
+    chain = [peer.der, *peer.intermediates, peer.anchor.der]
     for der in chain:  # grows by each known issuer
         chain += [ca for ca in cas if ca not in chain and is_issued_by(der, ca)]
-    if len(chain) == 1 and certificate not in cas:
-        detail = "its certificate cannot be checked against tls.crl; add the CA that signed it to tls.ca"
-        return TlsError(TlsReason.BAD_CERTIFICATE, detail)
-    for der in chain:
-        cert = load_certificate(der)
-        issuer_id = _comparable_name(cert.issuer)
-        if any(crl.issuer_id == issuer_id and cert.serial_number in crl.serial_numbers for crl in crls):
-            what = f"the certificate of {format_name(cert.subject)} (serial {cert.serial_number:X})"
-            role = "" if der == certificate else ", a CA in its chain,"
-            return TlsError(TlsReason.REVOKED, f"{what}{role} is revoked by tls.crl")
+    try:
+        for depth, cert in enumerate(map(load_certificate, chain)):
+            issuer_id = _comparable_name(cert.issuer)
+            if any(crl.issuer_id == issuer_id and cert.serial_number in crl.serial_numbers for crl in crls):
+                what = f"the certificate of {format_name(cert.subject)} (serial {cert.serial_number:X})"
+                role = ", a CA in its chain," if depth else ""
+                return TlsError(TlsReason.REVOKED, f"{what}{role} is revoked by tls.crl")
+    except PARSE_ERRORS:  # OpenSSL accepts some encodings that `cryptography` does not
+        return TlsError(TlsReason.BAD_CERTIFICATE, "its chain has a malformed certificate; reissue it")
     return None
 
 
@@ -83,8 +79,8 @@ def _describe_crl(crl: x509.CertificateRevocationList) -> Crl:
 
 
 def _comparable_name(name: x509.Name) -> str:
-    """Return a distinguished name in full, ignoring case and repeated spaces (RFC 5280, section 7.1)."""
-    return " ".join(name.rfc4514_string().casefold().split())
+    """Return a distinguished name in full, ignoring case and extra spaces (RFC 5280, section 7.1)."""
+    return repr([(each.oid.dotted_string, str(each.value).casefold().split()) for each in name])
 
 
 def _is_signed_by(crl: x509.CertificateRevocationList, ca: x509.Certificate) -> bool:

@@ -56,7 +56,7 @@ def test_the_old_ca_stays_trusted_while_the_operator_lists_it(load, text):
 
 
 @pytest.mark.parametrize("side", ["client_context", "server_context"])
-def test_both_sides_require_a_certificate_and_never_resume_a_session(load, side):
+def test_both_sides_require_a_certificate_and_use_no_session_tickets(load, side):
     identity = load(format_secrets([OLD]))
     context = getattr(identity, side)
     assert (context.verify_mode, context.minimum_version) == (ssl.CERT_REQUIRED, ssl.TLSVersion.TLSv1_2)

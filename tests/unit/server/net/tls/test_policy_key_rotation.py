@@ -111,7 +111,7 @@ def test_the_signature_decides_who_issued_a_certificate():
 
 
 def test_the_old_secret_cannot_sign_through_an_intermediate_ca_with_the_new_name(tmp_path):
-    """A node that trusts only secrets relies on this, when it reads the signer from the issuer's name."""
+    """`finish_rotation` relies on this, when it reads the signer from the issuer's name."""
     ca_key, key = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
     intermediate = (
         x509.CertificateBuilder(

@@ -1,6 +1,7 @@
 """However a listener refuses a credential, the client learns why: in a pull, a stream and a query."""
 
 import pytest
+from cryptography import x509
 
 from gossip.common.config.secret_file import format_secrets, generate_secret
 from gossip.core.settings import StreamSettings, TlsSettings
@@ -32,10 +33,12 @@ def revoked(server, directory):
     return with_crl(server, crl_of(serial_of(client))), TlsParty(client).tls
 
 
-def issuer_unknown_to_the_crl(server, directory):
+def revoked_intermediate(server, directory):
     client = write_tls_files(directory)
-    write_leaf(client, named_ca("Ours").create_child_ca().issue_cert(HOST))
-    return with_crl(server, crl_of()), TlsParty(client).tls
+    intermediate = named_ca("Ours").create_child_ca()
+    write_leaf(client, intermediate.issue_cert(HOST))
+    serial = x509.load_pem_x509_certificate(intermediate.cert_pem.bytes()).serial_number
+    return with_crl(server, crl_of(serial)), TlsParty(client).tls
 
 
 def other_ca(server, directory):
@@ -60,7 +63,7 @@ def no_credential(server, _directory):
     ("prepare", "reason", "detail"),
     [
         (revoked, "tls_rejected_as_revoked", "revokes this node's certificate"),
-        (issuer_unknown_to_the_crl, "tls_rejected", "refuses this node's certificate"),
+        (revoked_intermediate, "tls_rejected_as_revoked", "revokes this node's certificate"),
         (other_ca, "tls_rejected", "does not accept our certificate"),
         (pass_for_another_ip, "tls_rejected", f"does not cover its source IP {HOST}"),
         (no_credential, "tls_required", "requires TLS"),

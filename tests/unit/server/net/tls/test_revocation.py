@@ -196,20 +196,6 @@ def test_peer_with_the_secret_needs_no_crl(ours: TlsSettings, tmp_path: Path) ->
         TlsParty(replace(holder, ca="", crl=both.crl))
 
 
-def test_intermediate_ca_must_be_known_and_can_be_revoked(ours: TlsSettings, stolen: TlsSettings) -> None:
-    intermediate = named_ca("Ours").create_child_ca()
-    leaf = intermediate.issue_cert(HOST)
-    Path(stolen.cert).write_bytes(b"".join(blob.bytes() for blob in leaf.cert_chain_pems))
-    Path(stolen.key).write_bytes(leaf.private_key_pem.bytes())
-    assert reason_for(with_crl(ours, crl_of()), stolen) == "tls_bad_certificate"
-    with Path(ours.ca).open("ab") as file:
-        file.write(intermediate.cert_pem.bytes())
-    assert reason_for(with_crl(ours, crl_of()), stolen) is None
-    assert reason_for(with_crl(ours, crl_of(serial_of(stolen), ca=intermediate)), stolen) == "tls_revoked"
-    serial = x509.load_pem_x509_certificate(intermediate.cert_pem.bytes()).serial_number
-    assert reason_for(with_crl(ours, crl_of(serial)), stolen) == "tls_revoked"
-
-
 def with_broken_signature() -> bytes:
     der = crl_of(encoding=Encoding.DER)
     return der[:-1] + bytes([der[-1] ^ 1])
