@@ -8,9 +8,12 @@ import argparse
 import os
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 from gossip.common.util import terminal
+from gossip.common.util.cores import count_usable_cores
 
 CORPUS_DIR = Path(__file__).parents[1] / ".fuzz"
 MEMORY_MB = 2048
@@ -36,29 +39,36 @@ def fuzz_parser(name: str, seconds: int) -> None:
     atheris.Fuzz()
 
 
+def run_in_process(name: str, seconds: int) -> tuple[bool, list[str]]:
+    """Fuzz one parser in a new process. Return whether an input broke it, and the lines of the report."""
+    before = set(CORPUS_DIR.glob(f"{name}-*"))
+    command = [sys.executable, "-m", "tools.fuzz", "--one", name, str(seconds)]
+    done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
+    output = done.stdout.decode("utf-8", "replace").splitlines()
+    tries = next((line.split()[-1] for line in output if "number_of_executed_units" in line), "?")
+    if not done.returncode:
+        return False, [f"{name}: {tries} inputs, fine"]
+    report = "\n".join(line for line in output if not line.startswith(("INFO", "#")))
+    found = set(CORPUS_DIR.glob(f"{name}-*")) - before
+    inputs = [f"    ({name!r}, {each.read_bytes()!r})," for each in found]
+    return True, [f"{name}: {tries} inputs, broken", *report[-4000:].splitlines(), *inputs]
+
+
 def main() -> int:
-    """Fuzz the selected parsers one at a time. Return 1 if an input broke any of them."""
+    """Fuzz the selected parsers, one per core at a time. Return 1 if an input broke any of them."""
     from tests.support.parsers import PARSERS
 
     parser = argparse.ArgumentParser(prog="make fuzz", description="Search for inputs that break a parser.")
     parser.add_argument("names", nargs="*", metavar="PARSER", help=f"some of {', '.join(PARSERS)}")
     parser.add_argument("--seconds", type=int, default=20, help="for each parser (default 20)")
     args = parser.parse_args()
-    broken = []
-    for name in args.names or PARSERS:
-        before = set(CORPUS_DIR.glob(f"{name}-*"))
-        command = [sys.executable, "-m", "tools.fuzz", "--one", name, str(args.seconds)]
-        done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
-        output = done.stdout.decode("utf-8", "replace").splitlines()
-        tries = next((line.split()[-1] for line in output if "number_of_executed_units" in line), "?")
-        terminal.print_lines([f"{name}: {tries} inputs, {'broken' if done.returncode else 'fine'}"])
-        if done.returncode:
-            broken.append(name)
-            report = "\n".join(line for line in output if not line.startswith(("INFO", "#")))
-            terminal.print_lines(report[-4000:].splitlines())
-            for found in set(CORPUS_DIR.glob(f"{name}-*")) - before:
-                terminal.print_lines([f"    ({name!r}, {found.read_bytes()!r}),"])
-    return 1 if broken else 0
+    fuzz = partial(run_in_process, seconds=args.seconds)
+    status = 0
+    with ThreadPoolExecutor(count_usable_cores()) as pool:
+        for is_broken, lines in pool.map(fuzz, args.names or PARSERS):
+            terminal.print_lines(lines)
+            status |= is_broken
+    return status
 
 
 if __name__ == "__main__":
