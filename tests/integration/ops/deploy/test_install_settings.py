@@ -1,5 +1,7 @@
 """What `install` writes to a new or an existing settings file."""
 
+import errno
+import os
 import sys
 from argparse import Namespace
 
@@ -91,6 +93,20 @@ def test_a_first_installation_refuses_to_be_open_by_default(tmp_path, capfd, has
 def test_a_first_installation_can_be_told_who_may_join(tmp_path, capfd, setting):
     assert plan_installation(tmp_path, "--set", setting) == 0
     assert "anyone" not in capfd.readouterr().out
+
+
+def test_settings_that_cannot_be_examined_do_not_count_as_missing(tmp_path, monkeypatch, capfd):
+    install(tmp_path)
+    settings_file, stat = tmp_path / layout.SETTINGS_FILE[1:], os.stat
+
+    def deny(path, **options):
+        if path == settings_file:
+            raise PermissionError(errno.EACCES, "Permission denied", str(path))
+        return stat(path, **options)
+
+    monkeypatch.setattr(os, "stat", deny)
+    assert plan_installation(tmp_path, "--set", "tls.mode=off") == 1
+    assert "Permission denied" in capfd.readouterr().err
 
 
 def test_an_open_installation_can_be_upgraded(tmp_path, capfd):
