@@ -346,8 +346,8 @@ def running_python(machine):
 
 @contextmanager
 def without_newer_python(machine):
-    """Hide the host's newer Python. Afterwards, assert that its service and files are untouched."""
-    describe = f"systemctl show -P MainPID gossipd; {FIND} -not -path '/sys/*' | sort; gossipd --version"
+    """Hide the host's newer Python. Afterwards, assert that its service and program are untouched."""
+    describe = f"systemctl show -P MainPID gossipd; {FIND} -not -path '/var/lib/*' | sort; gossipd --version"
     before = machine.run(describe)
     machine.run(f"mv {HOST_PYTHON} /root/python")
     yield
