@@ -34,7 +34,6 @@ from gossip.common.config.setting_types import WILDCARD
 from gossip.common.config.variables import Expansion, find_syntax_errors
 from gossip.common.util.formatting import abbreviate
 from gossip.common.util.manifest import ORIGINALS_DIR
-from gossip.common.util.paths import read_file_mode
 from gossip.common.util.text_file import SECRET_MAX, SETTINGS_MAX, UnreadableError, read_text
 from gossip.common.util.toml_file import parse_toml
 from gossip.core.settings import Settings
@@ -44,7 +43,7 @@ from gossip.ops.deploy.bootstrap import TRANSITION_COMMENT
 from gossip.ops.deploy.credential_verdict import Seeds
 from gossip.ops.deploy.listed_entries import track_listed_entries
 from gossip.ops.deploy.secret_passes import accepted_secrets, read_binding
-from gossip.ops.deploy.target import InstallTarget, describe_file_error
+from gossip.ops.deploy.target import InstallTarget
 
 # A running cluster is secured in two phases. This is the `tls.mode` for each value of `--close`.
 TLS_MODE_BY_PHASE: Final = {"both": "prefer", "tls": "require"}
@@ -87,10 +86,7 @@ def prepare_settings(
     Raises ConfigError for invalid settings, and DeployError if a new secret would cut the running node off.
     """
     path = target.locate(layout.SETTINGS_FILE)
-    try:
-        is_new = not read_file_mode(path)
-    except OSError as error:  # as in a dry run without root
-        raise DeployError(describe_file_error(layout.SETTINGS_FILE, error)) from None
+    is_new = target.is_missing(layout.SETTINGS_FILE)
     with suppress(DeployError):  # a dry run may not be allowed to read it
         credential = credential or read_installed_credential(target)
     binding = read_binding(credential)

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from gossip.common.util.manifest import copy_files, list_installed_files
+from gossip.common.util.paths import read_file_mode
 from gossip.common.util.text_file import SETTINGS_MAX, read_verbatim
 from gossip.core.text import printable
 from gossip.ops.deploy import DeployError
@@ -65,6 +66,12 @@ class InstallTarget:
     def exists(self, path: str) -> bool:
         """Return whether `path` exists or, if it is the service user's name, whether that user does."""
         return self._user_ids(path) is not None if path == USER else os.path.lexists(self.locate(path))
+
+    def is_missing(self, path: str) -> bool:
+        """Return whether a file is known not to exist. Without root, it may be impossible to examine."""
+        with suppress(OSError):
+            return not read_file_mode(self.locate(path))
+        return False
 
     def is_up_to_date(self, resource: Resource) -> bool:
         """Return whether a resource already has the desired type, content, mode and (for root) ownership."""

@@ -1,7 +1,5 @@
 """What `install` writes to a new or an existing settings file."""
 
-import errno
-import os
 import sys
 from argparse import Namespace
 
@@ -95,18 +93,12 @@ def test_a_first_installation_can_be_told_who_may_join(tmp_path, capfd, setting)
     assert "anyone" not in capfd.readouterr().out
 
 
-def test_settings_that_cannot_be_examined_do_not_count_as_missing(tmp_path, monkeypatch, capfd):
-    install(tmp_path)
-    settings_file, stat = tmp_path / layout.SETTINGS_FILE[1:], os.stat
-
-    def deny(path, **options):
-        if path == settings_file:
-            raise PermissionError(errno.EACCES, "Permission denied", str(path))
-        return stat(path, **options)
-
-    monkeypatch.setattr(os, "stat", deny)
-    assert plan_installation(tmp_path, "--set", "tls.mode=off") == 1
-    assert "Permission denied" in capfd.readouterr().err
+def test_settings_that_cannot_be_examined_do_not_count_as_missing(tmp_path, capfd):
+    settings_file = tmp_path / layout.SETTINGS_FILE[1:]
+    settings_file.parent.mkdir(parents=True)
+    settings_file.symlink_to(settings_file)  # unlike permissions, a loop stops root too
+    assert plan_installation(tmp_path, "--set", "tls.mode=off") == 2
+    assert str(settings_file) in capfd.readouterr().err
 
 
 def test_an_open_installation_can_be_upgraded(tmp_path, capfd):
