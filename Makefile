@@ -35,13 +35,13 @@
 # A PYTHON on the command line is binding. One in the environment is only preferred, because a profile may export
 # the variable for another tool.
 CHOSEN_PYTHON := $(if $(filter command,$(origin PYTHON)),$(PYTHON))
-VENV_PYTHON = $(or $(CHOSEN_PYTHON),$(shell sh tools/find_python.sh '$(PYTHON)'))
+VENV_PYTHON = $(or $(CHOSEN_PYTHON),$(shell sh tools/find_python.sh))
 VENV := .venv
 BIN := $(VENV)/bin
 RACE := .venv-race
 DEB := .venv-deb
 # The package's service runs on this interpreter, so it is a system-wide one. Debian's own comes first.
-DEB_PYTHON ?= $(shell PATH=/usr/bin:/bin:/usr/local/bin; command -v "$$(sh tools/find_python.sh)" || echo python3)
+DEB_PYTHON ?= $(shell PYTHON= PATH=/usr/bin:/bin:/usr/local/bin sh tools/find_python.sh)
 PIP := python -m pip install --quiet --disable-pip-version-check
 
 .PHONY: short-help help install run lesson bytecode test test-slow test-quick test-portable coverage lint types check sim search model fuzz mutate soak bench docs manifest scorecard figures churn race hosts hosts-install outages outside deb clean

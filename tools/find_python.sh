@@ -1,7 +1,5 @@
 #!/bin/sh
-# Usage: find_python.sh [PREFERRED]
-#
-# Print the first command that starts Python 3.14 or later: PREFERRED, `python3`, or the newest `python3.N` on the
+# Print the quoted path of the first Python 3.14 or later among $PYTHON, `python3` and the newest `python3.N` on the
 # PATH. If there is none, print `python3`, so that the Makefile's refusal names its version.
 versioned=$(
     IFS=:
@@ -11,10 +9,11 @@ versioned=$(
         done
     done | sort -ru
 )
-for python in ${1:+"$1"} python3 $versioned; do
-    if $python -I -c 'import sys; sys.exit(sys.version_info < (3, 14))' </dev/null >/dev/null 2>&1; then
-        echo "$python"
-        exit
-    fi
+probe='import shlex, sys; sys.exit(1) if sys.version_info < (3, 14) else print(shlex.quote(sys.executable))'
+# In the clone, pyenv offers only the version in .python-version. If that is not installed, ask it from outside.
+for directory in . /; do
+    for python in ${PYTHON:+"$PYTHON"} python3 $versioned; do
+        (cd "$directory" && eval "$python"' -I -c "$probe"') </dev/null 2>/dev/null && exit
+    done
 done
 echo python3

@@ -78,6 +78,25 @@ def test_another_python_replaces_the_environment_only_from_the_command_line(clon
     assert "rebuilding .venv" in make(clone, "--dry-run", "install", PYTHON=str(other)).stdout
 
 
+def test_an_exported_python_is_preferred_for_a_new_environment(clone, tmp_path):
+    python = tmp_path / "my python"
+    python.symlink_to(os.path.realpath(sys.executable))
+    shutil.rmtree(clone / ".venv")
+    assert f"'{python}' -m venv" in make(clone, "--dry-run", "install", PYTHON=f"'{python}'").stdout
+
+
+def test_a_pyenv_that_lacks_the_version_of_the_clone_still_provides_its_own(clone, tmp_path):
+    shims = tmp_path / "shims"
+    shims.mkdir()
+    (shims / "python3").write_text(f'#!/bin/sh\n[ ! -e .python-version ] && exec {sys.executable} "$@"\n')
+    (shims / "python3").chmod(0o755)
+    for name in ("make", "sh", "sort"):
+        (shims / name).symlink_to(shutil.which(name))
+    shutil.copy(ROOT / ".python-version", clone)
+    shutil.rmtree(clone / ".venv")
+    assert f"{sys.executable} -m venv" in make(clone, "--dry-run", "install", PATH=str(shims)).stdout
+
+
 def test_a_misspelt_python_fails_and_leaves_the_environment(clone):
     made = make(clone, "install", "PYTHON=pyhton3")
     assert made.returncode != 0 and "pyhton3" in made.stderr
