@@ -18,7 +18,6 @@ from tests.support.doc_samples import sample
 from tests.support.polling import wait_until
 from tests.support.processes import ROOT
 
-DEB = ROOT / ".venv-deb"  # what the hosts' Python needs
 DEBIANS_PYTHON = "/usr/bin/python3"
 LAST_FOR_DEBIANS_PYTHON = "c78527a9"  # 0.17.0
 RELEASES = sorted({PREVIOUS.commit, LAST_FOR_DEBIANS_PYTHON})
@@ -329,14 +328,19 @@ def assert_has_modules(machine: ContainerHost, directory: str, source: Path) -> 
     assert {*installed.splitlines()} == {*expected.splitlines()}
 
 
-def copy_by_hand(machine: ContainerHost, source: Path) -> None:
-    """Put a version into /opt/gossipd as the first manual said, with a Python that has what it needs."""
+def copy_by_hand(machine: ContainerHost, source: Path, python: str = "python3.15") -> None:
+    """Put a version into /opt/gossipd, with the environment in which `built` has made its package."""
     packed = source.parent / "copied.tar"
     names = ["gossip", "config", "docs", "gossipd.py", "requirements", "requirements.txt"]
     subprocess.run(["tar", "-C", source, "-cf", packed, *names], check=True)
-    subprocess.run(["tar", "-C", DEB, "-rf", packed, "--transform=s,^lib,.venv/lib,", "lib"], check=True)
-    machine.run(f"mkdir -p /opt/gossipd && tar -C /opt/gossipd -xf {machine.upload(packed)}")
-    machine.run("python3.15 -m venv --without-pip /opt/gossipd/.venv")
+    environment = source / ".venv-deb"
+    subprocess.run(
+        ["tar", "-C", environment, "-rf", packed, "--transform=s,^lib,.venv/lib,", "lib"], check=True
+    )
+    machine.run(
+        f"rm -rf /opt/gossipd; mkdir /opt/gossipd && tar -C /opt/gossipd -xf {machine.upload(packed)}"
+    )
+    machine.run(f"{python} -m venv --without-pip /opt/gossipd/.venv")
 
 
 def running_python(machine):
@@ -428,6 +432,22 @@ def test_host_is_replaced_by_one_restored_from_its_data(site: ContainerSite, mac
     assert state_of(newer) == "7"
     newer.run("systemctl restart gossipd")
     assert newer.run(KEY).partition(":")[2] == key
+
+
+@pytest.mark.long
+def test_a_service_that_runs_in_place_moves_to_its_rebuilt_environment(machine, package, tmp_path):
+    released = source_of(LAST_FOR_DEBIANS_PYTHON, tmp_path)
+    built(released, tmp_path, DEBIANS_PYTHON)
+    install = f"/opt/gossipd/.venv/bin/python /opt/gossipd/gossipd.py install {OPEN} --listen {machine.ip}"
+    copy_by_hand(machine, released, DEBIANS_PYTHON)
+    machine.run(install)
+    machine.run("gossipd call state 7; gossipd call block 10.9.0.77:5001; systemctl restart gossipd")
+    key = machine.run(KEY)
+    copy_by_hand(machine, ROOT)
+    assert "restarted the service" in machine.run(install)
+    assert running_python(machine) == "python3.15"
+    assert_kept(machine, key)
+    assert "restarted" not in machine.run(install)
 
 
 @pytest.mark.long

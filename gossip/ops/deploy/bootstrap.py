@@ -35,7 +35,7 @@ from typing import Any, BinaryIO
 
 COPY_DIR = "/opt/gossipd/lib"
 PACKAGE_DIR = "/usr/lib/gossipd"
-PACKAGE_DIR_GLOB = f"{PACKAGE_DIR}/lib/python3*/site-packages"
+PACKAGED_SCRIPT = f"{PACKAGE_DIR}/lib/python3*/site-packages/gossipd.py"  # an older directory may remain
 SETTINGS_FILE = "/etc/gossipd/gossipd.toml"
 SECRET_FILE = "/etc/gossipd/cluster.secret"
 CONTROL_SOCKET = "/run/gossipd/control.sock"
@@ -160,7 +160,7 @@ def gather_facts(connection: str, staging_dir: str) -> dict[str, Any]:
         "known_as": node.get("advertise") or node.get("listen") or "",
         "programs": {
             directory: read_or_empty(f"{directory}/gossipd.version")
-            for directory in (COPY_DIR, *glob(PACKAGE_DIR_GLOB))
+            for directory in (COPY_DIR, *map(os.path.dirname, glob(PACKAGED_SCRIPT)))
         },
         "package": command_output("dpkg-query", "--show", "--showformat=${Version}", "gossipd"),
         "runs": os.path.exists(CONTROL_SOCKET),
@@ -463,7 +463,7 @@ def install_package(package: str) -> str:
         reasons = [line for line in output if "Depends: " in line or line.startswith(("gossipd: ", "E:"))]
         reason = [*reasons, *output][0].removeprefix("gossipd: ")  # as the package's own scripts refuse
         sys.exit(f"gossipd: cannot install the Debian package: {reason}")
-    return glob(PACKAGE_DIR_GLOB)[0]
+    return os.path.dirname(glob(PACKAGED_SCRIPT)[0])
 
 
 def run_gossipd(work_dir: str, header: dict[str, Any]) -> int:

@@ -57,9 +57,11 @@ _OPEN_REFUSAL: Final = (  # without backquotes, which would name the temporary c
 )
 # What the unit's ProtectHome and PrivateTmp hide.
 _HIDDEN_DIRS: Final = tuple(map(Path, ("/home", "/root", "/run/user", "/tmp", "/var/tmp")))
+_MINOR: Final = sys.version_info.minor
 _SYSTEM_BIN_DIRS: Final = ("/usr/bin", "/usr/local/bin")
 _LAUNCHER_TEMPLATE: Final = """\
 #!{python}
+# For Python 3.{minor}. A rebuilt .venv keeps its path, so this line makes `install` restart the service.
 import sys
 
 if __name__ == "__main__":  # and not in processes that it starts
@@ -295,7 +297,7 @@ class ProgramLocation(NamedTuple):
 
     def launcher_text(self) -> str:
         """Return the script that is installed as the `gossipd` command."""
-        return _LAUNCHER_TEMPLATE.format(python=self.python, directory=str(self.directory))
+        return _LAUNCHER_TEMPLATE.format(python=self.python, minor=_MINOR, directory=str(self.directory))
 
 
 def choose_location(target: InstallTarget) -> ProgramLocation:
@@ -339,14 +341,13 @@ def _system_python(target: InstallTarget) -> Path:
 
     The version must match because compiled extension modules are copied.
     """
-    name = f"python{sys.version_info[0]}.{sys.version_info[1]}"
+    name = f"python3.{_MINOR}"
     for directory in _SYSTEM_BIN_DIRS:
         python = Path(directory, name)
         if target.is_live_system:
-            is_usable = python.exists() and not is_hidden(python.resolve())  # it may be a link into a home
-        else:
-            is_usable = os.path.lexists(target.locate(str(python)))
-        if is_usable:
+            if python.exists() and not is_hidden(python.resolve()):  # it may be a link into a home directory
+                return python
+        elif target.exists(str(python)):
             return python
     detail = (
         f"the service cannot use the Python in {sys.base_prefix}"

@@ -426,7 +426,7 @@ def test_a_package_waits_for_another_apt(lock: str, tmp_path: Path) -> None:
     own += 'Dir::Bin::dpkg "/bin/false";\nAPT::Get::Download-Only "true";\n' if is_fetched else ""
     (tmp_path / "apt.conf").write_text(own)
     install = (
-        "import sys; from gossip.ops.deploy import bootstrap; bootstrap.PACKAGE_DIR_GLOB = '/'; "
+        "import sys; from gossip.ops.deploy import bootstrap; bootstrap.PACKAGED_SCRIPT = '/'; "
         "print(bootstrap.install_package(sys.argv[1]))"
     )
     output = tmp_path / "output"
