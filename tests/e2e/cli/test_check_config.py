@@ -1,6 +1,7 @@
 """`--check-config` reports the same errors as a start would, and changes nothing."""
 
 import errno
+import os
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -184,7 +185,7 @@ def test_an_inaccessible_path_is_a_one_line_error(
         sets.append("log.sinks=tcp://h:1")
     wanted = load_settings(sets=sets)
     with monkeypatch.context() as patch, pytest.raises(ConfigError) as caught:
-        patch.setattr(Path, "stat", refused)
+        patch.setattr(os, "stat", refused)
         check_settings(wanted)
     assert str(caught.value) == f'{name} = "{path}": cannot be used (Permission denied)'
 
