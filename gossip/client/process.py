@@ -16,12 +16,11 @@ import signal
 import socket
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from contextlib import closing, suppress
 from time import monotonic
-from typing import IO, Any
+from typing import Any
 
 from gossip.client.addresses import bind_candidates, can_bind, expand_port_range
 from gossip.client.arguments import SettingsBySection
@@ -32,6 +31,7 @@ from gossip.client.signals import run_before_fatal_signal
 from gossip.client.subprocesses import gossipd_command, last_line, wait_or_kill
 from gossip.common.control.client import ControlClient
 from gossip.common.util.lifeline import ANY_PORT, EMBEDDED_OPTION, PROGRAM_FAILED, PROGRAM_FINISHED
+from gossip.common.util.memory_file import open_memory_file
 from gossip.common.util.python_settings import format_settings_option
 from gossip.core.bounded_dict import put_bounded
 from gossip.core.text import format_count, printable
@@ -139,7 +139,7 @@ class NodeProcess:
             self.begin_stop()
         log, node_stdout = socket.socketpair()
         try:
-            with _anonymous_file() as stderr, _anonymous_file() as settings:
+            with open_memory_file() as stderr, open_memory_file() as settings:
                 settings.write(json.dumps(self._settings).encode())
                 settings.flush()
                 # A new session keeps Ctrl-C at the terminal from reaching the node.
@@ -229,13 +229,6 @@ def _is_uwsgi_master() -> bool:
     """Return whether this is uWSGI's master process, which exits without running Python's exit handlers."""
     master_pid = getattr(sys.modules.get("uwsgi"), "masterpid", None)
     return master_pid is not None and master_pid() == os.getpid()
-
-
-def _anonymous_file() -> IO[bytes]:
-    """Return a temporary file. On Linux it is in memory, as a container may have no writable directory."""
-    if hasattr(os, "memfd_create"):
-        return os.fdopen(os.memfd_create("gossipd"), "w+b")
-    return tempfile.TemporaryFile()
 
 
 def stop_own_nodes() -> None:

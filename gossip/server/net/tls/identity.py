@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gossip.common.util.memory_file import open_memory_file
 from gossip.common.util.standard_ssl import describe_replaced_ssl
 from gossip.core.bounded_dict import put_bounded
 from gossip.core.settings import TlsSettings
@@ -214,18 +215,11 @@ def _chain_with_issuer(credentials: Credentials) -> Sequence[LoadedCertificate]:
 @contextmanager
 def _as_file(text: str) -> Iterator[str]:
     """Yield a temporary path that holds `text`, for OpenSSL to read. On Linux it is in memory."""
-    if hasattr(os, "memfd_create") and os.path.isdir(_DESCRIPTORS):
-        descriptor = os.memfd_create("gossipd")
-        try:
-            os.write(descriptor, text.encode("ascii"))
-            yield f"{_DESCRIPTORS}/{descriptor}"
-        finally:
-            os.close(descriptor)
-        return
-    with tempfile.NamedTemporaryFile("w", encoding="ascii") as file:  # only its owner can read it
-        file.write(text)
+    is_linux = os.path.isdir(_DESCRIPTORS)
+    with open_memory_file() if is_linux else tempfile.NamedTemporaryFile() as file:  # private either way
+        file.write(text.encode("ascii"))
         file.flush()
-        yield file.name
+        yield f"{_DESCRIPTORS}/{file.fileno()}" if is_linux else file.name
 
 
 def _self_test(identity: TlsIdentity) -> None:
