@@ -17,6 +17,8 @@ EXPECTED = (
     "elsewhere than on Linux",
     # Neither Debian nor conda-forge has these programs.
     r"\S+ is missing; its makers have packages",
+    # Portable builds of Python, such as conda's, leave out what an old C library lacks.
+    "this Python cannot ",
     # No package makes up for what the kernel lacks.
     "needs IPv6",
     "the kernel cannot ",

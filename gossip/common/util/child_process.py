@@ -236,7 +236,7 @@ def _spawn(program: Sequence[str], environment: Mapping[str, str], stdin: bytes,
         )
         try:
             pid: int = start(setsid=True)
-        except NotImplementedError:  # FreeBSD supports only a new process group
+        except NotImplementedError:  # FreeBSD and portable builds of Python support only a new process group
             pid = start(setpgroup=0)
         return pid
     finally:

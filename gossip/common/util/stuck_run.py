@@ -127,12 +127,12 @@ def _list_mounts() -> set[tuple[bytes, bytes]]:
 
 
 def _list_session(leader: int) -> list[int]:
-    """Return the PIDs in the session of `leader`, or none on a system without /proc."""
+    """Return the PIDs in the session of `leader`, or in its group if it has no session. Needs /proc."""
     pids = []
     with suppress(OSError):
         for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
             with suppress(OSError):  # it has exited
-                if os.getsid(pid) == leader:
+                if leader in (os.getsid(pid), os.getpgid(pid)):
                     pids.append(pid)
     return pids
 

@@ -46,9 +46,16 @@ def storage(tmp_path):
         yield directory
 
 
+def can_spawn_sessions():
+    program = "import os; os.posix_spawnp('true', ['true'], {}, setsid=True)"
+    return subprocess.run([sys.executable, "-c", program], capture_output=True).returncode == 0
+
+
 @pytest.fixture(params=["exec touch {}", "touch {} >/dev/null 2>&1; true", "timeout 60 touch {}; true"])
 def script(request, tmp_path, storage):
     """A program that writes to `storage` itself, in a child, or in another process group."""
+    if request.param.startswith("timeout") and not can_spawn_sessions():
+        pytest.skip("this Python cannot spawn a session, so a node does not see another process group")
     path = tmp_path / "script"
     path.write_text(f"#!/bin/sh\necho >>{path}.starts\n{request.param.format(storage / 'probe')}\n")
     path.chmod(0o755)
