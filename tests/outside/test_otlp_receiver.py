@@ -22,6 +22,7 @@ ROTEL = "rotel==0.0.1a15"
 def test_every_event_passes_through_a_collector(encoding: str, tmp_path: Path) -> None:
     home = CACHE_DIR / "rotel"
     install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target", home, ROTEL]
+    install += ["--python-version=3.13"]  # its last wheel; the agent in it is not a Python program
     program = fetch_once(home / "rotel" / "rotel-agent", install)
     events = sample_events()
     http_port, grpc_port = free_ports(2)

@@ -16,7 +16,7 @@ from tests.support.polling import wait_until
 from tests.support.terminal.emulator import Terminal
 
 pytestmark = pytest.mark.long
-ANSIBLE = "ansible-core==2.19.15"
+ANSIBLE = "ansible-core==2.22.1"
 RELEASE = "'echo {} | sudo tee /srv/release; sudo systemctl restart shop'"
 
 
@@ -93,7 +93,7 @@ def test_no_request_fails_and_a_broken_release_reaches_only_one_host(site: Conta
 
 def test_ansible_reaches_all_and_ssh_knows_their_names(site: ContainerSite) -> None:
     first = next(iter(site))
-    home = CACHE_DIR / "ansible"
+    home = CACHE_DIR / ANSIBLE.replace("==", "-")
     install = [home / "bin" / "pip", "install", "--quiet", "--disable-pip-version-check", ANSIBLE]
     fetch_once(home / "ready", [sys.executable, "-m", "venv", home], install, ["touch", home / "ready"])
     inventory = Path(site.home, "members")

@@ -23,9 +23,9 @@ PACKAGES = (
     "gevent==26.9.0",
     "gunicorn==27.0.1",
     "hypercorn==0.18.0",
-    "packaging==26.0",
-    "pyuwsgi==2.0.30.post1",
-    "uvicorn==0.58.0",
+    "packaging==26.4",
+    "pyuwsgi==2.0.31",
+    "uvicorn==0.59.1",
 )
 # The app creates its Cluster at import time, as most do.
 PROGRAM = """

@@ -94,6 +94,36 @@ def test_a_build_that_fails_leaves_the_debian_package_before_it(
     assert [path.read_text() for path in before.parent.iterdir()] == ["whole"]
 
 
+OWNED = "python3.15-minimal: /usr/bin/python3.15\nlibpython3.15-stdlib:amd64: /usr/lib/python3.15/a.py"
+
+
+@pytest.mark.parametrize(
+    ("search", "needed"),
+    [
+        (f"echo '{OWNED}'", ["libpython3.15-stdlib, python3.15-minimal"]),
+        ("echo 'dpkg-query: no path found matching pattern /opt/python' >&2; exit 1", []),
+    ],
+    ids=["owned by dpkg", "installed by hand"],
+)
+def test_the_package_depends_on_the_packages_that_own_its_python(tmp_path, monkeypatch, search, needed):
+    for name, script in {
+        "dpkg": "echo amd64",
+        "dpkg-query": search,
+        "dpkg-deb": 'cp "$5/DEBIAN/control" "$6"',
+    }.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    build = run_path(str(ROOT / "deb" / "build.py"))["main"]
+    monkeypatch.setitem(build.__globals__, "ROOT", tmp_path)
+    monkeypatch.setitem(build.__globals__, "fill", lambda root: root.mkdir())
+    monkeypatch.setitem(build.__globals__, "is_hidden", lambda python: False)
+    build()
+    (control,) = (tmp_path / "dist").iterdir()
+    assert re.findall(r"^Pre-Depends: (.*)", control.read_text(), re.MULTILINE) == needed
+    assert "\nDepends: libc6" in control.read_text()
+
+
 def test_type_checkers_find_misspelt_names(tmp_path: Path) -> None:
     require_module("mypy")
     program = tmp_path / "program.py"
