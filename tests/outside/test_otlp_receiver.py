@@ -1,14 +1,13 @@
 """A real OTLP collector, Rotel, understands both encodings: it forwards every event unchanged."""
 
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from gossip.server.log.ship import otlp
 from gossip.server.log.ship.event_header import parse_timestamp_ns
-from tests.outside.programs import CACHE_DIR, fetch_once
+from tests.outside.programs import CACHE_DIR, conda, fetch_once
 from tests.support.log.collectors import sample_events, send_all, shipping_logs
 from tests.support.log.otlp import attributes, decode, records
 from tests.support.log.web_collector import web_collectors
@@ -21,8 +20,8 @@ ROTEL = "rotel==0.0.1a15"
 @pytest.mark.parametrize("encoding", [otlp.JSON, otlp.PROTOBUF])
 def test_every_event_passes_through_a_collector(encoding: str, tmp_path: Path) -> None:
     home = CACHE_DIR / "rotel"
-    install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target", home, ROTEL]
-    install += ["--python-version=3.13"]  # its last wheel; the agent in it is not a Python program
+    python = conda("python=3.13", "python")  # the last one with a wheel; the agent links its library
+    install = [python, "-m", "pip", "install", "--quiet", "--no-deps", "--target", home, ROTEL]
     program = fetch_once(home / "rotel" / "rotel-agent", install)
     events = sample_events()
     http_port, grpc_port = free_ports(2)
@@ -40,7 +39,8 @@ def test_every_event_passes_through_a_collector(encoding: str, tmp_path: Path) -
                 record for each in backend.requests for record in records(decode(each.body, otlp.PROTOBUF))
             ]
 
-        with subprocess.Popen([program, "start", *options], env={}) as collector:
+        environment = {"LD_LIBRARY_PATH": str(python.parents[1] / "lib")}
+        with subprocess.Popen([program, "start", *options], env=environment) as collector:
             try:
                 send_all(ship(tmp_path, f"otlp+http://{HOST}:{http_port}?type={encoding}"), events)
                 wait_until(lambda: len(forwarded()) == len(events), "all forwarded")
