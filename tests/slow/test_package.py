@@ -72,13 +72,9 @@ def test_a_relative_link_on_pypi_becomes_a_command_or_its_label(link: str, text:
     assert for_pypi(link) == text
 
 
-def test_a_build_that_fails_leaves_the_debian_package_before_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    for name, script in {
-        "dpkg": "echo amd64",
-        "dpkg-deb": 'for last; do :; done; echo half >"$last"; exit 2',
-    }.items():
+def prepare_build(tmp_path, monkeypatch, scripts):
+    """Return a function that builds an empty package in `tmp_path`, with `scripts` in place of dpkg's."""
+    for name, script in {"dpkg": "echo amd64", **scripts}.items():
         (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
         (tmp_path / name).chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
@@ -86,6 +82,14 @@ def test_a_build_that_fails_leaves_the_debian_package_before_it(
     monkeypatch.setitem(build.__globals__, "ROOT", tmp_path)
     monkeypatch.setitem(build.__globals__, "fill", lambda root: root.mkdir())
     monkeypatch.setitem(build.__globals__, "is_hidden", lambda python: False)
+    return build
+
+
+def test_a_build_that_fails_leaves_the_debian_package_before_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    scripts = {"dpkg-deb": 'for last; do :; done; echo half >"$last"; exit 2'}
+    build = prepare_build(tmp_path, monkeypatch, scripts)
     before = tmp_path / "dist" / f"gossipd_{full_version()}_amd64.deb"
     before.parent.mkdir()
     before.write_text("whole")
@@ -106,18 +110,8 @@ OWNED = "python3.15-minimal: /usr/bin/python3.15\nlibpython3.15-stdlib:amd64: /u
     ids=["owned by dpkg", "installed by hand"],
 )
 def test_the_package_depends_on_the_packages_that_own_its_python(tmp_path, monkeypatch, search, needed):
-    for name, script in {
-        "dpkg": "echo amd64",
-        "dpkg-query": search,
-        "dpkg-deb": 'cp "$5/DEBIAN/control" "$6"',
-    }.items():
-        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
-        (tmp_path / name).chmod(0o755)
-    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    build = run_path(str(ROOT / "deb" / "build.py"))["main"]
-    monkeypatch.setitem(build.__globals__, "ROOT", tmp_path)
-    monkeypatch.setitem(build.__globals__, "fill", lambda root: root.mkdir())
-    monkeypatch.setitem(build.__globals__, "is_hidden", lambda python: False)
+    scripts = {"dpkg-query": search, "dpkg-deb": 'cp "$5/DEBIAN/control" "$6"'}
+    build = prepare_build(tmp_path, monkeypatch, scripts)
     build()
     (control,) = (tmp_path / "dist").iterdir()
     assert re.findall(r"^Pre-Depends: (.*)", control.read_text(), re.MULTILINE) == needed
