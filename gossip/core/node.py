@@ -662,11 +662,14 @@ class Node:
     def set_tags(self, changes: Mapping[str, str], now: Instant) -> Output:
         """Change and announce tags; an empty value removes a tag.
 
-        Raise ValueError if they do not fit, or contradict this node's certificate.
+        Raise ValueError if they do not fit, belong to a role check, or contradict this node's certificate.
         """
         before = self.local_record.tags
         tags = merge_tags(before, changes)
-        if problem := check_tags_size(tags, self.local_record.name):
+        role_tags = self._local.declared_role_tags
+        if reserved := role_tags.keys() & changes:
+            raise ValueError(f"only a check can change the tag {min(reserved)}; see sets_tags under [checks]")
+        if problem := check_tags_size(tags | role_tags, self.local_record.name):
             raise ValueError(problem)
         binding = self._local.binding
         claimed = {name: value for name, value in changes.items() if value or name in binding.tags}
@@ -699,6 +702,16 @@ class Node:
         """Store why a health check fails, or None if it passes, and announce any change."""
         self._local.set_health_check_result(name, why, now)
         return self._announce_health(self._local.should_announce_checks(now), now)
+
+    def set_role_tags(self, tags: Mapping[str, str], now: Instant) -> Output:
+        """Store the tags of the role checks that pass, and announce any change."""
+        out = Output()
+        before = self.local_record
+        if tags != self._local.role_tags:
+            self._local.role_tags = tags
+            self._broadcaster.announce(out, now)
+            out.events += self.membership.descriptions.compare(before, self.local_record, ev.FIRST_HAND)
+        return self._finish(out, now)
 
     def set_starting_checks(
         self, starting: Mapping[str, str], now: Instant, *, is_restart: bool = False

@@ -6,6 +6,7 @@ there; `gossip/common/config/` parses and validates it from its declaration. Dur
 or `_rounds` (multiples of `gossip.interval_s`).
 """
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated, Any, Final, Literal, NamedTuple, get_args
 
@@ -235,7 +236,7 @@ class CheckSettings(Struct, frozen=True):
     """[checks.NAME]: one health check, as `resolve_checks` returns it. The attributes are the table's keys.
 
     `affects` is as in `FailingCheck`. `failures` and `successes` are the numbers of consecutive results that
-    change the check's status.
+    change the check's status. A check with `sets_tags` is a *role check*, which says nothing about health.
     """
 
     run: str
@@ -244,6 +245,8 @@ class CheckSettings(Struct, frozen=True):
     affects: tuple[str, ...] | None = None
     failures: Annotated[int, Range(1, 100)] = 2
     successes: Annotated[int, Range(1, 100)] = 1
+    warn_exit: Annotated[int, Range(0, 255)] = 0
+    sets_tags: Mapping[str, str] = field(default_factory=dict)
 
 
 class HookSettings(Struct, frozen=True):
@@ -326,16 +329,39 @@ class LiveSettings(Struct):
 OPEN_TABLES = ("tags", "checks", "services")  # the user chooses their keys; "" removes an entry
 # A failure must last for 15 s, because `follow` retries by itself, as while a server is restarting.
 _FOLLOW_DEFAULTS: dict[str, Any] = {"affects": (), "every_s": 5.0, "failures": 4}
+# Anywhere in the command, so also behind `sudo` or `timeout`, but not as an option's value.
+_NAGIOS_PLUGIN: Final = r"""(?s)(?i:exec):(?:.*[\s'"])?(?:[^\s'"=]*/)?nagios/plugins/\w"""
+WARNING_SUFFIX: Final = ":warning"  # a check's warning is announced as an advisory check with such a name
 
 
 def resolve_checks(checks: CheckDefinitions, health: HealthSettings) -> dict[str, CheckSettings]:
-    """Return the health checks by name, with defaults filled in. A string is short for `{run = STRING}`."""
-    defaults: dict[str, Any] = {"every_s": health.every_s, "timeout_s": health.timeout_s}
-    tables = {name: as_check_table(each) for name, each in checks.items()}
-    return {
-        name: CheckSettings(**defaults | (_FOLLOW_DEFAULTS if is_follow_check(table) else {}) | table)
-        for name, table in tables.items()
-    }
+    """Return all checks by name, with defaults filled in. A string is short for `{run = STRING}`."""
+    resolved = {}
+    for name, check in checks.items():
+        table = as_check_table(check)
+        defaults: dict[str, Any] = {"every_s": health.every_s, "timeout_s": health.timeout_s}
+        if is_follow_check(table):
+            defaults |= _FOLLOW_DEFAULTS
+        elif not table.get("sets_tags") and re.match(_NAGIOS_PLUGIN, table["run"]):
+            defaults["warn_exit"] = 1
+        resolved[name] = CheckSettings(**defaults | table)
+    return resolved
+
+
+def resolve_health_checks(checks: CheckDefinitions, health: HealthSettings) -> dict[str, CheckSettings]:
+    """Return what `resolve_checks` does, without the role checks."""
+    return {name: check for name, check in resolve_checks(checks, health).items() if not check.sets_tags}
+
+
+def list_role_tags(checks: CheckDefinitions) -> list[tuple[str, str]]:
+    """Return the tags that role checks can set. The longest come last, so a `dict` is the worst case."""
+    tags = [tag for each in checks.values() for tag in as_check_table(each).get("sets_tags", {}).items()]
+    return sorted(tags, key=lambda tag: len(tag[1]))
+
+
+def list_declared_tags(settings: Settings) -> list[tuple[str, str]]:
+    """Return the tags that the settings can give the node: those in [tags], and those of role checks."""
+    return [*settings.tags.items(), *list_role_tags(settings.checks)]
 
 
 def is_follow_check(table: Mapping[str, Any]) -> bool:

@@ -9,7 +9,7 @@ from gevent.event import Event as Flag
 from gossip.common.config.loader import ConfigError
 from gossip.common.util.slices import enable_time_slicing
 from gossip.core.events import Event
-from gossip.core.settings import SettingDifference, Settings, TlsSettings
+from gossip.core.settings import SettingDifference, Settings, TlsSettings, list_role_tags
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import Binding
 from gossip.server.reload_steps import Participant, SettingsUpdate
@@ -62,7 +62,7 @@ def load_tls(
 
 def find_binding_conflict(settings: Settings, binding: Binding) -> str | None:
     """Return why a node with these settings cannot use a certificate with this binding, or None."""
-    conflict = binding.explain_conflict(settings.node.name, settings.tags)
+    conflict = binding.explain_conflict(settings.node.name, settings.tags, list_role_tags(settings.checks))
     return conflict and f"{conflict}; remove the setting, or issue a new pass or certificate"
 
 

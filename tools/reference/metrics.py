@@ -53,7 +53,7 @@ def _collect_families() -> Iterator[Metric]:
     node.status.return_value = thing
     node.dead.return_value = node.absent.return_value = [thing]
     node.out_of_service.return_value.members = [(_ANY, thing)]
-    settings = Settings(node=NodeSettings(cluster=_ANY), checks={_ANY: _ANY})
+    settings = Settings(node=NodeSettings(cluster=_ANY), checks={_ANY: _ANY, "role": _ANY})
     yield from EventMetrics().collect()
     yield from StateMetrics(
         node=node,
@@ -66,6 +66,7 @@ def _collect_families() -> Iterator[Metric]:
         issuers=lambda: [MagicMock(subject=_ANY)],
         problems=lambda: [thing],
         services=lambda: [thing],
+        roles=lambda: {"role": thing},
     ).collect()
 
 

@@ -3,8 +3,8 @@
 import os
 import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
-from typing import Final, Literal
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final, Literal
 from urllib.parse import unquote
 
 from msgspec import Struct
@@ -12,7 +12,7 @@ from msgspec import Struct
 from gossip.common.config.hostnames import to_ascii_hostname
 from gossip.common.config.urls import parse_command_line, parse_url
 from gossip.common.util.formatting import abbreviate, format_value
-from gossip.core.settings import Settings, resolve_checks
+from gossip.core.settings import Settings, as_check_table, is_follow_check, list_declared_tags, resolve_checks
 from gossip.core.wire.address import Address, parse_port
 from gossip.core.wire.health_tags import OTHER_CHECKS, FailingCheck, build_health_failure, parse_health_tags
 from gossip.core.wire.record import MAX_TAGS_BYTES, add_metadata, fingerprint_receivers
@@ -155,17 +155,46 @@ def _parse_headers(texts: Sequence[str], *, has_credentials: bool) -> tuple[tupl
     return tuple(headers.values())
 
 
+def find_misplaced_key(table: Mapping[str, Any]) -> str | None:
+    """Return why a key of a check's table contradicts the others, or None."""
+    role_tags = table.get("sets_tags", {})
+    if is_follow_check(table) and (table.get("affects") or role_tags):
+        key = "sets_tags" if role_tags else "affects"
+        return f"expected no {key}, because a follow: check is always advisory"
+    if role_tags and ("affects" in table or table.get("warn_exit")):
+        return "expected no affects or warn_exit, because a check with sets_tags says nothing about health"
+    if not all(role_tags.values()):
+        return "expected a value for each tag in sets_tags, such as writes = 5432"
+    if table.get("warn_exit") and not parse_check(table["run"]).program:
+        return "expected no warn_exit, because only an exec: check has an exit status"
+    return None
+
+
+def find_plugin_hints(settings: Settings) -> Iterator[str]:
+    """Yield a hint for each check that may run a Nagios plugin, whose WARNING would take the host out."""
+    for name, check in resolve_checks(settings.checks, settings.health).items():
+        is_decided = check.warn_exit or "warn_exit" in as_check_table(settings.checks[name])
+        if is_decided or check.sets_tags or check.affects == ():
+            continue
+        if re.search(r"(?:^|[/ ])check_\w", " ".join(parse_check(check.run).program)):
+            yield (
+                f"checks.{abbreviate(name)}: exit status 1 fails this check; set warn_exit = 1 if it runs a "
+                "Nagios plugin whose WARNING should only alert, and otherwise warn_exit = 0"
+            )
+
+
 def find_scope_warnings(settings: Settings) -> Iterator[str]:
     """Yield a warning for each item of an `affects` list that matches no tag.
 
     This is no error, because the tag may come from the node's certificate, or be set at run time.
     """
+    tags = list_declared_tags(settings)
     for name, check in resolve_checks(settings.checks, settings.health).items():
-        widening = find_unmatched_items(check.affects or (), settings.tags.items())
+        widening = find_unmatched_items(check.affects or (), tags)
         for item in check.affects or ():
             if item in widening:
                 effect = "a failure takes the whole host out of service unless the node has that tag"
-            elif find_unmatched_items([item], settings.tags.items()):
+            elif find_unmatched_items([item], tags):
                 effect = "this item has no effect"
             else:
                 continue
@@ -190,7 +219,7 @@ def find_overflow_warning(settings: Settings) -> str | None:
     failing = [FailingCheck(OTHER_CHECKS, _ANY_TIME + _YEAR_S, affects=tuple(counts))]
     starting = [FailingCheck("-", _ANY_TIME, affects=shared)] if len(scopes) > 1 else []
     tags = add_metadata(
-        settings.tags,
+        dict(list_declared_tags(settings)),
         settings.node.name,
         started_at=_ANY_TIME,
         health_failure=build_health_failure(failing, starting=starting),

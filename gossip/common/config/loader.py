@@ -22,6 +22,7 @@ from typing import Any, Final, NamedTuple, get_origin, get_type_hints
 from msgspec.structs import replace
 
 from gossip.common.addressing.listen import Addresses, ListenRule, parse_listen_rule, parse_server_rule
+from gossip.common.config.checks import find_misplaced_key
 from gossip.common.config.errors import PROBLEMS_MAX, list_messages
 from gossip.common.config.errors import ConfigError as ConfigError
 from gossip.common.config.files import ConfigPaths, Warn, as_path_list, is_special_file, list_config_files
@@ -59,7 +60,7 @@ from gossip.common.util.toml_file import has_overlong_name, read_toml
 from gossip.common.util.typos import did_you_mean, find_similar
 from gossip.core.adversary.controller import find_unmet_requirement
 from gossip.core.redaction import SECRET_PREFIX, redact_command_or_url
-from gossip.core.settings import OPEN_TABLES, AdversarySettings, Settings, as_check_table, is_follow_check
+from gossip.core.settings import OPEN_TABLES, AdversarySettings, Settings, as_check_table, list_declared_tags
 from gossip.core.text import normalize_text, printable
 from gossip.core.wire.address import DEFAULT_PORT, Address, Networks, try_parse_address
 from gossip.core.wire.record import check_tags_size, merge_tags
@@ -605,15 +606,23 @@ def _conflicts(settings: Settings) -> Iterator[Mapping[str, str]]:
                 low: f"expected at most {high} = {high_value}",
                 high: f"expected at least {low} = {low_value}",
             }
-    if problem := check_tags_size(settings.tags, node.name):
-        yield dict.fromkeys([*(TAGS_PREFIX + name for name in settings.tags), "node.name"], problem)
+    if problem := check_tags_size(dict(list_declared_tags(settings)), node.name):
+        roles = [
+            CHECKS_PREFIX + name
+            for name, each in settings.checks.items()
+            if "sets_tags" in as_check_table(each)
+        ]
+        yield dict.fromkeys([*(TAGS_PREFIX + name for name in settings.tags), *roles, "node.name"], problem)
     yield from _find_misplaced_security(settings)
     for name, check in settings.checks.items():
         table = as_check_table(check)
         if "run" not in table:
             yield {CHECKS_PREFIX + name: RUN_EXPECTED}
-        elif is_follow_check(table) and table.get("affects"):
-            yield {CHECKS_PREFIX + name: "expected no affects, because a follow: check is always advisory"}
+        elif problem := find_misplaced_key(table):
+            yield {CHECKS_PREFIX + name: problem}
+        for tag in sorted(settings.tags.keys() & table.get("sets_tags", {})):
+            problem = f"expected the tag {tag} in sets_tags alone; in [tags], it would outlast the check"
+            yield dict.fromkeys([TAGS_PREFIX + tag, CHECKS_PREFIX + name], problem)
     for name, service in settings.services.items():
         if not (service.get("tags") or service.get("port_tag")):
             yield {SERVICES_PREFIX + name: SERVICE_EXPECTED}

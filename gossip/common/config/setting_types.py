@@ -743,15 +743,20 @@ _SCOPE: Final = TextRule(
     normalize=lambda text: "=".join(map(normalize_text, text.split("=", 1))),
     off_is_empty=False,
 )
+_check_tag_name = _require(
+    lambda text: text.strip() and "=" not in text, "expected the name of a tag, such as role or http"
+)
 CHECK_KEYS: Final[Mapping[str, SettingType]] = setting_types_of(CheckSettings) | {  # of a [checks.NAME] table
     "run": SettingType(
         "run", str, rule=TextRule(check=parse_check, is_required=True, text_type=CommandOrUrl)
     ),
     "affects": SettingType("affects", tuple[str, ...], rule=_SCOPE),
+    "sets_tags": SettingType(
+        "sets_tags",
+        Mapping[str, str],
+        rule=TextRule("a table such as { writes = 5432 }", _check_tag_name, normalize_name=normalize_text),
+    ),
 }
-_check_tag_name = _require(
-    lambda text: text.strip() and "=" not in text, "expected the name of a tag, such as role or http"
-)
 
 
 def _check_port_tag(text: str) -> None:

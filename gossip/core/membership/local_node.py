@@ -20,7 +20,7 @@ from gossip.core.cause_limit import CauseLimit
 from gossip.core.effects import Instant
 from gossip.core.events import ClientRejection
 from gossip.core.performance_data import DATA_WITHOUT_THRESHOLDS
-from gossip.core.settings import LiveSettings, resolve_checks
+from gossip.core.settings import WARNING_SUFFIX, LiveSettings, list_role_tags, resolve_health_checks
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.core.wire.entry import Entry
@@ -75,11 +75,13 @@ class LocalNode:
         self._incarnation_ms = saved.latest_ms if saved else 0
         self.secret = saved.secret if saved else signatures.new_secret()
         self._overrides = dict(saved.overrides) if saved else {}
+        self.role_tags: Mapping[str, str] = {}  # never saved, or a former primary would return as one
         if drain is not None:
             self._set_override(_DRAINED, f"{drain.since} {drain.why}")
         self._drop_stale_overrides()
         failing = saved.failing if saved else ()
-        self._failing = {each.name: each for each in failing if each.name in settings.current.checks}
+        known = self._list_scopes()
+        self._failing = {each.name: each for each in failing if each.name in known}
         self._starting: dict[str, str] = {}
         self._is_restart = False
         self.problems: tuple[FailingCheck, ...] = ()  # for the next record
@@ -233,13 +235,21 @@ class LocalNode:
         return self.binding.name or self._settings.current.node.name
 
     @property
+    def declared_role_tags(self) -> dict[str, str]:
+        """The tags that role checks can set, whether they pass or not. The record keeps room for them."""
+        return dict(list_role_tags(self._settings.current.checks))
+
+    @property
     def _tags(self) -> dict[str, str]:
+        # A reload reaches the checks after this node, so `role_tags` may be those of a removed check.
+        declared = list_role_tags(self._settings.current.checks)
+        held = {tag: value for tag, value in self.role_tags.items() if (tag, value) in declared}
         overrides = {
             key.removeprefix(_TAG): each.value
             for key, each in self._overrides.items()
             if key.startswith(_TAG)
         }
-        return self.binding.apply(merge_tags(self._settings.current.tags, overrides))
+        return self.binding.apply(merge_tags(self._settings.current.tags, overrides | held))
 
     @property
     def health_failure(self) -> HealthFailure | None:
@@ -250,14 +260,20 @@ class LocalNode:
         )
         if failure is None:
             return None
-        checks = resolve_checks(self._settings.current.checks, self._settings.current.health)
         # A check that a reload has removed keeps its scope until it is reported as healthy.
         former = self._announced_health.scopes if self._announced_health else {}
+        return failure.with_scopes({**former, **self._list_scopes()})
+
+    def _list_scopes(self) -> dict[str, tuple[str, ...] | None]:
+        """Return the scope of everything that can fail, by name: each health check, and its warning."""
+        settings = self._settings.current
+        checks = resolve_health_checks(settings.checks, settings.health)
         # A configured tag is no typo, even while it is overridden. An operator who removes the tag `redis`
         # and stops Redis does not expect the host's other services to go too.
-        tags = [*self._tags.items(), *self.binding.apply(self._settings.current.tags).items()]
+        tags = [*self._tags.items(), *self.binding.apply(settings.tags).items()]
+        tags += list_role_tags(settings.checks)
         scopes = {name: resolve_scope(check.affects, tags) for name, check in checks.items()}
-        return failure.with_scopes({**former, **scopes})
+        return {name + WARNING_SUFFIX: () for name, check in checks.items() if check.warn_exit} | scopes
 
     def read_drain(self) -> FailingCheck | None:
         """Return when and why this host was drained, or None."""
@@ -280,15 +296,15 @@ class LocalNode:
         return self._settings.current.tags.get(key.removeprefix(_TAG), "") if key.startswith(_TAG) else ""
 
     def _drop_stale_overrides(self) -> None:
-        """Drop overrides whose configured value changed or is bound, and those of tags that no longer fit."""
-        bound = {_TAG + tag for tag in self.binding.tags}
+        """Drop overrides whose configured value changed or has a new source, and tags that no longer fit."""
+        bound = {_TAG + tag for tag in (*self.binding.tags, *self.declared_role_tags)}
         valid = {
             key: each
             for key, each in self._overrides.items()
             if each.instead_of == self._configured(key) and key not in bound
         }
         self._overrides = valid
-        if check_tags_size(self._tags, self._name):
+        if check_tags_size(self._tags | self.declared_role_tags, self._name):
             self._overrides = {key: each for key, each in valid.items() if not key.startswith(_TAG)}
 
     def _next_record(self, now: Instant) -> Record:

@@ -68,11 +68,17 @@ class Binding(Struct, frozen=True, omit_defaults=True):
             return False
         return next(self._find_conflicts(tags), None) is None
 
-    def explain_conflict(self, name: str, tags: Mapping[str, str]) -> str | None:
-        """Return why a node with this binding cannot use a configured `name` and `tags`, or None.
+    def explain_conflict(
+        self, name: str, tags: Mapping[str, str], role_tags: Iterable[tuple[str, str]] = ()
+    ) -> str | None:
+        """Return why a node with this binding cannot use this `name`, `tags` and `role_tags`, or None.
 
         They need not repeat the bound values, but must fit in a record together with them.
         """
+        for tag, value in role_tags:
+            if self.tags.get(tag):
+                return f"a check sets the tag {printable(tag)}, which this node's certificate binds"
+            tags = {**tags, tag: value}
         if self.name and name not in ("", self.name):
             return f"the name {printable(name)} contradicts this node's certificate, which binds {self.name}"
         for tag, bound in self._find_conflicts(tags):

@@ -1,4 +1,4 @@
-"""Read the output of an `exec:` health check: the reason for a failure, or a Nagios plugin's warning."""
+"""Find the reason for a failure or warning in the output of an `exec:` check. The output decides nothing."""
 
 import re
 from collections.abc import Sequence
@@ -9,7 +9,6 @@ from gossip.core.text import MAX_CAUSE_CHARS, printable, shorten_middle
 from gossip.core.wire.health_tags import MAX_REASON_CHARS
 
 OUTPUT_BYTES = 8192
-PLUGIN_WARNING_STATUS = 1
 _LAST_WORD = re.compile(r"\S{1,200}+\Z")
 _COLOUR = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|[()]\w)")
 # Output that does not explain a failure: warnings (but "WARNING" is the verdict of many check plugins), lines
@@ -17,12 +16,6 @@ _COLOUR = re.compile(r"\x1b(?:\[[0-?]*[ -/]*[@-~]|[()]\w)")
 _NOISE = re.compile(
     r"\b[Ww]arning(:|\])|^(  |\++ |Traceback \(|--\d|Resolving |Connecting to .*(connected\.|\))$)|--:--:--"
 )
-# A plugin's status line, by its guidelines `SERVICE STATUS: text`. Some plugins omit the service.
-_PLUGIN_WARNING = re.compile(
-    r"(?P<service>(?:[A-Z][\w./-]*:? ){0,3})\[?WARNING\]?(?P<separator>:(?!\S)| -| |$)"
-)
-_PLUGIN_NAME = re.compile(r"(?:^|/)check_\w+(?:\.pl)?(?: |$)|/(?:nagios|monitoring)[/-]plugins/")
-_ERROR = re.compile(r"\b(?:ERROR|FATAL|CRITICAL)\b|(?i:error:|fatal:)|^Traceback \(", re.MULTILINE)
 
 
 def decode_output(output: bytes) -> str:
@@ -39,28 +32,6 @@ def find_reason(output: str, program: Sequence[str]) -> str:
     """Return the whole line that explains why `program` failed, without passwords. It may be empty."""
     line = redact_passwords(_failure_line(output), program, chars_max=OUTPUT_BYTES)
     return _remove_performance_data(line).rstrip()
-
-
-def is_plugin_warning(output: str, program: Sequence[str]) -> bool:
-    """Return whether a program that ended with `PLUGIN_WARNING_STATUS` is a Nagios plugin that only warns.
-
-    Most other programs fail with that status, and many print "WARNING: …" first. So the word alone is not
-    enough: the output, or else the program's name, must be that of a plugin.
-    """
-    line = _failure_line(output)
-    status = _PLUGIN_WARNING.match(line)
-    if status is None:
-        return False
-    if re.search(DATA_WITH_THRESHOLDS, line):
-        return True
-    rest = _COLOUR.sub("", output).partition(line)[2].strip()
-    if _ERROR.search(status["service"]) or _ERROR.search(rest):
-        return False
-    is_plugin = bool(re.search(DATA_WITHOUT_THRESHOLDS, line) or any(map(_PLUGIN_NAME.search, program)))
-    has_status_line = status["service"].isupper() and status["separator"] != " "
-    if rest:  # as after "DEPRECATION WARNING: …", the real failure may follow
-        return has_status_line and (is_plugin or status["separator"] == " -")
-    return has_status_line or is_plugin or status["separator"] == " -"
 
 
 def _failure_line(output: str) -> str:

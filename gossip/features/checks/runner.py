@@ -13,13 +13,7 @@ from gossip.common.util.exhaustion import exhausted_resource
 from gossip.core.text import MAX_CAUSE_CHARS, shorten_middle
 from gossip.core.wire.address import Address
 from gossip.features.checks.http_check import HttpCheck, Progress
-from gossip.features.checks.output import (
-    OUTPUT_BYTES,
-    PLUGIN_WARNING_STATUS,
-    decode_output,
-    find_reason,
-    is_plugin_warning,
-)
+from gossip.features.checks.output import OUTPUT_BYTES, decode_output, find_reason
 from gossip.features.checks.sandbox import explain_failure, read_sandbox
 from gossip.server.api import CheckRemark
 from gossip.server.net.outbound.dial import connect_to_any
@@ -39,15 +33,17 @@ def run_check(
     timeout_s: float,
     on_remark: Callable[[CheckRemark], object] = lambda remark: None,
     *,
-    is_half_open: bool = False,
+    is_half_open: bool = True,
+    warn_exit: int = 0,
 ) -> str | None:
     """Run a check, and return a short failure reason, or None if it passed.
 
-    `on_remark` receives what else there is to know about a success. For `is_half_open`, see `connect_to_any`.
+    `on_remark` receives what else there is to know about a success, such as a program's end with `warn_exit`.
+    `tcp://` is half-open (see `connect_to_any`), because MySQL bans a host that keeps not logging in.
     Raises SpawnResourceError if a local resource, such as file descriptors, is exhausted.
     """
     if check.kind == "exec":
-        return _run_exec_check(check.program, timeout_s, on_remark)
+        return _run_exec_check(check.program, timeout_s, on_remark, warn_exit)
     progress = Progress(timeout_s)
     try:
         with Timeout(timeout_s):
@@ -81,8 +77,13 @@ def run_fallback_check(
     return f"port {port}: {reason}"
 
 
+def describe_exhaustion(error: SpawnResourceError) -> str:
+    """Return the failure reason of a check that cannot run."""
+    return f"cannot run: out of {error.resource}"
+
+
 def _run_exec_check(
-    program: Sequence[str], timeout_s: float, on_remark: Callable[[CheckRemark], object]
+    program: Sequence[str], timeout_s: float, on_remark: Callable[[CheckRemark], object], warn_exit: int
 ) -> str | None:
     """Run a program, and return why it failed, or None. A hint about the sandbox precedes the reason."""
     began = monotonic()
@@ -93,7 +94,7 @@ def _run_exec_check(
         return problem
     text = decode_output(output)
     reason = find_reason(text, program) or problem
-    if problem == describe_exit(PLUGIN_WARNING_STATUS) and is_plugin_warning(text, program):
+    if problem == describe_exit(warn_exit):
         on_remark(CheckRemark("warning", shorten_middle(reason, MAX_CAUSE_CHARS)))
         return None
     hint = explain_failure(program, f"{text}\n{problem}", read_sandbox(os.environ))

@@ -6,7 +6,7 @@ choose their own names and checks, so the gauges that name them are capped.
 
 import time
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from itertools import islice, product
 from typing import TYPE_CHECKING, Any, Final, get_args
@@ -26,7 +26,7 @@ from gossip.core.views.models import MemberView, OutOfService, OutOfServiceReaso
 from gossip.core.views.node_views import MAX_DEAD_IN_METRICS, MAX_OUT_OF_SERVICE_IN_METRICS
 from gossip.core.wire.health_tags import OTHER_CHECKS, HealthFailure
 from gossip.core.wire.legacy_table import RejectReason
-from gossip.server.api import Problem, RunningNode
+from gossip.server.api import Problem, Role, RunningNode
 from gossip.server.problems.shortlist import shorten_problems
 from gossip.version import __version__
 
@@ -330,11 +330,12 @@ class StateMetrics(Struct, frozen=True, eq=False):
     services: Callable[[], Sequence[ServiceReport]] = tuple
     certificate_start: Callable[[], float | None] = lambda: None
     issuers: Callable[[], Sequence[Certificate]] = tuple
+    roles: Callable[[], Mapping[str, Role]] = dict
 
     def collect(self) -> Iterator[Metric]:
         """Yield all metric families; called by the registry at each scrape."""
         yield from self._node_metrics()
-        yield from collect_local_checks(self.settings().checks, self.node.health_failure)
+        yield from collect_local_checks(self.settings().checks, self.node.health_failure, self.roles())
         yield from collect_out_of_service(self.node.out_of_service())
         yield from _service_gauges(self.services())
         yield _problem_gauge(self.problems())
@@ -513,17 +514,26 @@ def _counter(name: str, help_text: str, value: float) -> CounterMetricFamily:
     return CounterMetricFamily(f"gossipd_{name}", help_text, value)
 
 
-def collect_local_checks(names: Collection[str], failure: HealthFailure | None) -> Iterator[Metric]:
-    """Yield a gauge with a series for each of this host's checks."""
+def collect_local_checks(
+    names: Collection[str], failure: HealthFailure | None, roles: Mapping[str, Role]
+) -> Iterator[Metric]:
+    """Yield a gauge for this host's health checks, and one for those among `names` that are role checks."""
     not_passing = set() if failure is None else {each.name for each in (*failure.failing, *failure.starting)}
     passing = GaugeMetricFamily(
         "gossipd_check_passing",
         "1 if a health check of this host passes; 0 if it fails or has not passed yet.",
         labels=["check"],
     )
+    held = GaugeMetricFamily(
+        "gossipd_role_held", "1 while a role check gives this host its tags; otherwise 0.", labels=["check"]
+    )
     for name in names:
-        passing.add_metric([name], name not in not_passing)
+        if name in roles:
+            held.add_metric([name], roles[name].is_held)
+        else:
+            passing.add_metric([name], name not in not_passing)
     yield passing
+    yield held
 
 
 def collect_out_of_service(found: OutOfService) -> Iterator[Metric]:

@@ -30,9 +30,14 @@ def describe_host(node: NodeApi, report: MemberReport) -> dict[str, object]:
     """Return the JSON object for a host's details. The browser reads the keys."""
     inferred = explain.outage_condition(node, report)
     checks = () if report.row is None else member_text.list_failing_checks(report.row)
+    sentences = [*member_text.format_member_report(report, inferred=inferred)]
+    if report.row is not None and report.row.is_own:  # of other hosts, only the tags are known
+        sentences += [
+            member_text.end_sentence(f"Check {name} {role}") for name, role in node.checks.roles.items()
+        ]
     return {
         "lines": [str(line) for line in explain.format_report(report, inferred)],
-        "said": member_text.format_member_report(report, inferred=inferred),
+        "said": sentences,
         "checks": [
             {"name": each.name, "why": member_text.add_scope(each.why, each.affects), "since": each.since}
             for each in checks

@@ -15,7 +15,7 @@ from typing import Final
 from gossip.common.control.client import ControlClient, run_json_command
 from gossip.common.control.rows import read_view
 from gossip.common.control.sockets import SERVICE_SOCKET, SocketError, connect
-from gossip.core.settings import CheckSettings, Settings, resolve_checks
+from gossip.core.settings import CheckSettings, Settings, list_declared_tags, resolve_health_checks
 from gossip.core.views.selection import list_port_tags
 from gossip.core.wire.scope import is_tag_in_scope, resolve_scope
 from gossip.ops.deploy import DeployError, layout
@@ -44,8 +44,8 @@ def _read_recorded_names(target: InstallTarget) -> list[str]:
 
 
 def _list_watchable_checks(settings: Settings) -> dict[str, CheckSettings]:
-    """Return all checks but those of `follow:`, which fail until `follow` has connected again."""
-    checks = resolve_checks(settings.checks, settings.health)
+    """Return all health checks but those of `follow:`, which fail until `follow` has connected again."""
+    checks = resolve_health_checks(settings.checks, settings.health)
     return {name: check for name, check in checks.items() if not check.run.lower().startswith("follow:")}
 
 
@@ -77,7 +77,7 @@ def list_checks_to_watch(settings: Settings) -> dict[str, CheckSettings]:
     not_passing = {check.name: check.affects for check in (*own.failing, *own.starting)}
     watched = {}
     for name, check in checks.items():
-        scope = resolve_scope(check.affects, [*own.tags.items(), *settings.tags.items()])
+        scope = resolve_scope(check.affects, [*own.tags.items(), *list_declared_tags(settings)])
         if name not in status.get("checks", ()):
             # A host that gets its first tags with the check is new, and may lack its application yet.
             is_watched = bool(own.tags) and _affects_current_service(scope, own.tags, settings.tags)

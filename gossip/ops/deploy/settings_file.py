@@ -36,7 +36,7 @@ from gossip.common.util.formatting import abbreviate
 from gossip.common.util.manifest import ORIGINALS_DIR
 from gossip.common.util.text_file import SECRET_MAX, SETTINGS_MAX, UnreadableError, read_text
 from gossip.common.util.toml_file import parse_toml
-from gossip.core.settings import Settings
+from gossip.core.settings import Settings, list_role_tags
 from gossip.core.text import split_key_value
 from gossip.ops.deploy import DeployError, layout, systemd_unit
 from gossip.ops.deploy.bootstrap import TRANSITION_COMMENT
@@ -110,7 +110,7 @@ def prepare_settings(
     environment = systemd_unit.read_service_environment(target, may_reload=not args.dry_run)
     warnings = _check_variables(after, environment) + listed.warnings
     settings, unknown_keys = _load_known_values(after, environment or os.environ, target)
-    conflict = binding.explain_conflict(settings.node.name, settings.tags)
+    conflict = binding.explain_conflict(settings.node.name, settings.tags, list_role_tags(settings.checks))
     if conflict and settings.tls.secret and not settings.tls.cert:
         raise ConfigError(
             f"{conflict}; remove the setting with `--name=` or `--tag KEY=`, or issue a new pass"

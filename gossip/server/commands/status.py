@@ -13,7 +13,7 @@ from gossip.common.presentation.outage_text import format_outage
 from gossip.common.presentation.phrases import escape_text, format_duration
 from gossip.common.util.slices import in_slices
 from gossip.common.util.tables import align_columns
-from gossip.core.settings import resolve_checks
+from gossip.core.settings import resolve_health_checks
 from gossip.core.text import format_count
 from gossip.core.views.models import MemberView, round_seconds
 from gossip.server.api import NodeApi, Problem
@@ -49,6 +49,7 @@ def format_status(node: NodeApi, state: ClusterState) -> list[str]:
         ("encryption", _describe_encryption(node)),
         ("cluster", ", ".join(filter(None, [members, _format_counts(state.tombstones)]))),
     ]
+    rows += [("role", escape_text(f"check {name} {role}")) for name, role in node.checks.roles.items()]
     if status.allowance_s > _NOTABLE_ALLOWANCE_S:
         extra = f"{status.allowance_s:.1f} s"
         rows.append(
@@ -101,7 +102,7 @@ def status_fields(node: NodeApi, state: ClusterState | None) -> as_json.JsonObje
     status = node.status()
     settings = node.config.current
     plaintext = node.plaintext_members()
-    checks = resolve_checks(settings.checks, settings.health)
+    checks = resolve_health_checks(settings.checks, settings.health)
     problems = list_problems(node, [] if state is None else find_host_problems(state))
     outages: Sequence[Outage] = (
         [] if state is None else [each for each in state.outages if each.kind != OutageKind.ABSENT]
@@ -129,6 +130,7 @@ def status_fields(node: NodeApi, state: ClusterState | None) -> as_json.JsonObje
         "checks": [*checks],
         "advisory_checks": [name for name, check in checks.items() if check.affects == ()],
         "check_results": {**node.checks.results},
+        "roles": msgspec.to_builtins(node.checks.roles),
         "redirected_checks": {
             name: each.text for name, each in node.checks.remarks.items() if each.kind == "redirect"
         },

@@ -99,7 +99,7 @@ def test_only_consecutive_results_change_the_status(monkeypatch, keys, results, 
     reported = {}
     seen = []
 
-    def run_check(*_):
+    def run_check(*_, **options):
         seen.append("-" if reported.get("web") else "+")
         return "broken" if results[len(seen) - 1 : len(seen)] == "-" else None
 

@@ -96,7 +96,7 @@ def script_results(monkeypatch: pytest.MonkeyPatch, results: str) -> list[str]:
     """Let the check pass for each `+` and fail for each `-`, and then hang. Return the list of its runs."""
     runs: list[str] = []
 
-    def run_check(*_: object) -> str | None:
+    def run_check(*_: object, **options: object) -> str | None:
         runs.append(results[len(runs) : len(runs) + 1])
         if not runs[-1]:
             Event().wait()
@@ -208,7 +208,7 @@ def test_a_result_expires_while_the_check_cannot_run(
     host.wait_starting()
     clock = SimpleNamespace(now=monotonic(), attempts=0)
 
-    def run_out_of_processes(*_: object) -> None:
+    def run_out_of_processes(*_: object, **options: object) -> None:
         clock.attempts += 1
         raise SpawnResourceError("processes")
 

@@ -21,7 +21,7 @@ def test_each_local_check_has_a_gauge_even_if_the_record_is_full() -> None:
     for name in failing:
         world.node.set_health_check_result(name, "HTTP 503", world.now)
     world.node.set_starting_checks({"slow": ""}, world.now)
-    local = collect_local_checks([*failing, "slow", "db"], world.node.health_failure)
+    local = collect_local_checks([*failing, "slow", "db"], world.node.health_failure, {})
     assert series(local, "gossipd_check_passing", "check") == dict.fromkeys([*failing, "slow"], 0) | {"db": 1}
     members = collect_out_of_service(world.node.views.out_of_service(world.now))
     other, *named = series(members, "gossipd_member_check_failing", "check")
