@@ -8,6 +8,7 @@ from pathlib import Path
 
 from gossip.common.config.checks import find_overflow_warning, find_scope_warnings
 from gossip.common.config.loader import SETTINGS, ConfigError, get_setting_value, validate_setting
+from gossip.common.config.shell_operators import find_shell_hint
 from gossip.common.config.sinks import find_misplaced_options
 from gossip.common.util.disk import DiskHungError, call_disk
 from gossip.common.util.formatting import abbreviate, format_value
@@ -15,7 +16,7 @@ from gossip.common.util.manifest import omits_edits, omits_security
 from gossip.common.util.program import SHIPPED_DIR
 from gossip.common.util.typos import did_you_mean, find_quote_typo, find_tag_typo
 from gossip.core.redaction import redact_command
-from gossip.core.settings import Settings
+from gossip.core.settings import Settings, as_check_table
 
 # The one-word names of settings that are unlikely keys in each table. Others, such as `domain` and `level`,
 # are ordinary keys. So are `cluster` and `name` in a log line.
@@ -34,6 +35,7 @@ def find_setting_warnings(settings: Settings, *, is_typed: bool = True) -> Itera
     """
     if is_typed:
         yield from _find_typos(settings)
+    yield from _find_shell_hints(settings)
     yield from find_scope_warnings(settings)
     if overflow := find_overflow_warning(settings):
         yield overflow
@@ -77,6 +79,16 @@ def _find_typos(settings: Settings) -> Iterator[str]:
     for text in settings.hooks.run:
         if typo := find_quote_typo(text):
             yield f"hooks.run = {format_value(redact_command(text))}: {typo}"
+
+
+def _find_shell_hints(settings: Settings) -> Iterator[str]:
+    """Yield a hint for each command with shell syntax that may be meant as text."""
+    texts = [(f"checks.{name}", as_check_table(check)["run"]) for name, check in settings.checks.items()]
+    texts += [("notify.urls", text) for text in settings.notify.urls]
+    for key, text in texts:
+        kind, _, command = text.partition(":")
+        if kind.lower() == "exec" and (hint := find_shell_hint(command)):
+            yield f"{abbreviate(key)} = {format_value(redact_command(text))}: {hint}"
 
 
 def _find_misplaced_settings(table: str, entries: Mapping[str, str], settings: Settings) -> Iterator[str]:

@@ -22,7 +22,7 @@ from pathlib import Path
 from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any
 
-from gossip.common.config.shell_operators import split_command
+from gossip.common.config.shell_operators import find_shell_hint, split_command
 from gossip.common.control.client import ControlClient, open_client, require_subscription
 from gossip.common.control.finder import NodeFinder
 from gossip.common.control.members import find_view_lifetime_s
@@ -31,7 +31,7 @@ from gossip.common.control.rows import ClusterView, read_view
 from gossip.common.control.sockets import SocketError
 from gossip.common.control.targets import AmbiguousNodeError
 from gossip.common.control.waiting import why_waiting
-from gossip.common.usage.arguments import CommandLineParser
+from gossip.common.usage.arguments import CommandLineParser, print_warnings
 from gossip.common.usage.selector import parse_selector
 from gossip.common.util.paths import expand_path, read_file_mode
 from gossip.common.util.program import list_shipped_directory
@@ -204,6 +204,8 @@ def _parse_command(parser: CommandLineParser, option: str, text: str) -> list[st
         parser.error(f"argument {option}: {error}")
     if words and shutil.which(words[0]) is None:
         parser.error(f"argument {option}: program not found: {words[0]}")
+    if hint := find_shell_hint(text):
+        print_warnings([f"argument {option}: {hint}"])
     return words
 
 

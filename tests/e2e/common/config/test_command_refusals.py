@@ -13,7 +13,7 @@ def test_a_running_node_refuses_it_on_set_and_on_reload(spawn, tmp_path):
     file = tmp_path / "gossipd.toml"
     file.touch()
     node = spawn(Node, free_ports(1)[0], "--config", str(file))
-    assert HIDDEN_FORM in str(node.ask("set notify.urls exec:cat -;true")[0])
+    assert HIDDEN_FORM in str(node.ask("set notify.urls exec:cat -; true")[0])
     file.write_text('[hooks]\nrun = ["user=true && false"]\n')
     assert HIDDEN_FORM in " ".join(node.ask("reload"))
     changed = " ".join(node.ask("set --changed"))
