@@ -163,11 +163,10 @@ def _filter_by_health(hosts: Sequence[MemberView], words: Sequence[str]) -> list
 def _review_health_words(
     words: Iterable[str], checks: Collection[str], candidates: Sequence[MemberView], *, is_empty: bool
 ) -> list[str]:
-    """Return a warning for each word that is no state or known check, but resembles one.
+    """Return a warning for each word that is no state or known check.
 
-    Raise CommandError if the list `is_empty` although such a word may mean one of `candidates`. A monitor
-    that asks for `offline` hosts must not hear that there are none while a host is dead. While no host is in
-    trouble, the empty list is true however the word was meant, so the name of another host's check works.
+    Raise CommandError if the word resembles a state, and the list `is_empty` although the word may mean one
+    of `candidates`. A monitor that asks for `offline` hosts must not hear of none while a host is dead.
     """
     warnings = []
     for word in sorted({*words} - STATE_WORDS - {*checks}):
@@ -176,10 +175,9 @@ def _review_health_words(
             raise UsageError(f"{problem}; give one exact word at a time, as in --health dead --health left")
         suggestion = suggest_health_word(word, checks)
         advice = did_you_mean(escape_input(suggestion), "try dead or failing, or ask a node with that check")
-        if is_empty and _filter_by_health(candidates, [*_TROUBLE, *({suggestion} & STATE_WORDS)]):
+        if is_empty and suggestion in STATE_WORDS and _filter_by_health(candidates, [*_TROUBLE, suggestion]):
             raise CommandError(f"{problem}, so the list could omit a host that you mean; {advice}")
-        if suggestion:
-            warnings.append(f"{problem}; {advice}")
+        warnings.append(f"{problem}; {advice}")
     return warnings
 
 

@@ -27,16 +27,18 @@ def test_a_word_selects_exactly_its_hosts(word):
     assert list_names(build_node_with_states(), f"--health {word}") == BY_STATE[word].split()
 
 
-@pytest.mark.parametrize("word", ["web-1", "htt", "disk", "health", "healthz"])
-def test_the_check_of_another_host_selects_nobody_while_all_is_well(word):
-    assert list_names(build_node(), f"--health {word}") == []
+@pytest.mark.parametrize("word", ["web-1", "htt", "disk", "health", "healthz", "quotas"])
+@pytest.mark.parametrize("build", [build_node, build_node_with_states])
+def test_the_check_of_another_host_gets_a_warning_whatever_else_is_wrong(build, word):
+    result = run_command(build(), f"members --health {word} --json")
+    assert (result.ok, result.lines) == (True, ("[]",))
+    assert result.warning.startswith(f"{word} is no health word")
 
 
 @pytest.mark.parametrize(
-    ("option", "word"),
-    [*product(["--health", ""], ["failed", "down", "DEAD", "deead"]), ("--health", "kaputt")],
+    ("option", "word"), [*product(["--health", ""], ["failed", "down", "DEAD", "deead"])]
 )
-def test_an_unknown_word_never_reports_that_all_is_well(option, word):
+def test_a_word_that_resembles_a_state_never_reports_that_all_is_well(option, word):
     dead = replace(HOSTS[1], status="dead", blacklisted="refused")
     node = build_node(HOSTS[:1], [dead])
     result = run_command(node, f"members {option} {word} --json")
@@ -44,6 +46,11 @@ def test_an_unknown_word_never_reports_that_all_is_well(option, word):
     assert run_command(node, f"members --tag role=lb {option} {word}").ok
     node.config.live.current = replace(node.config.current, checks={word: "exec:true"})
     assert list_names(node, f"{option} {word}") == []
+
+
+def test_a_typo_in_the_name_of_a_check_gets_a_suggestion():
+    result = run_command(build_node_with_states(), "members --health quotas")
+    assert result.ok and result.warning.endswith("did you mean quota?")
 
 
 def test_a_bare_word_may_be_a_group_without_hosts():
@@ -62,6 +69,7 @@ def test_a_check_that_has_failed_recently_is_known():
 )
 def test_a_host_that_cannot_name_its_failing_checks_may_fail_any(fields):
     node = build_node([HOSTS[0], replace(HOSTS[1], unhealthy_reason="fails", **fields)])
+    node.config.live.current = replace(node.config.current, checks={"disk": "exec:true"})
     assert list_names(node, "--health disk") == ["web-1"]
     assert list_names(node, "--health dead") == []
 
@@ -98,7 +106,6 @@ def test_a_script_waits_until_its_host_has_joined_and_is_healthy():
         ("unhealty", "did you mean unhealthy?"),
         ("DEAD", "did you mean dead?"),
         ("unsteady", "did you mean flapping?"),
-        ("quotas", "did you mean quota?"),
     ],
 )
 def test_a_typo_is_refused_unless_a_check_has_that_name(word, advice):
