@@ -36,9 +36,9 @@ def confirm_checks_pass(
 
 
 def check_redirects(redirects: Mapping[str, str]) -> Iterator[Finding]:
-    """Report the checks that pass on a redirect to another host name, which may hide a dead application."""
+    """Report the checks that pass without following a redirect, which may hide a dead application."""
     for name, redirect in redirects.items():
-        do = f"if this host serves that name, add #name=HOST to checks.{name}, so that the check follows it"
+        do = f"give checks.{name} a URL that does not redirect; for another name of this host, add #name=HOST"
         yield Finding("note", "health", f"health check {name} passes, but {redirect}", do)
 
 

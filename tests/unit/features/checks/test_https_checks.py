@@ -18,7 +18,7 @@ NAME = "shop.example.org"
 
 class VirtualHosts(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        self.send_response(200 if self.headers["Host"].startswith(f"{NAME}:") else 421)
+        self.send_response(200 if self.headers["Host"] == NAME else 421)
         self.end_headers()
 
     def log_message(self, *_: object) -> None:

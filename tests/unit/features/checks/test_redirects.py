@@ -4,7 +4,7 @@ import json
 from contextlib import ExitStack, closing
 
 import pytest
-from gevent import ssl
+from gevent import socket, ssl
 from gevent.event import Event
 from gevent.pywsgi import WSGIServer
 
@@ -20,6 +20,7 @@ from tests.support.processes import DEADLINE_S, HOST, free_ports
 from tests.support.tls import named_ca
 
 NAME = "shop.invalid"
+BEHIND_TLS = "header=x-forwarded-proto:https"
 TOKEN = "header=X-Token:secret"
 
 
@@ -94,6 +95,74 @@ def test_the_name_option_counts_as_the_host_and_is_not_looked_up(serve):
     plain = serve({"/": (301, f"https://{NAME.upper()}:{secure.port}/")})
     assert check(f"{plain.url}/#name={NAME}").startswith("HTTP 503")
     assert secure.requests[0]["HTTP_HOST"] == f"{NAME}:{secure.port}"
+
+
+@pytest.mark.parametrize("is_tls", [False, True])
+@pytest.mark.parametrize(
+    ("name", "location"),
+    [
+        (NAME, "{scheme}://shop.invalid/login"),
+        (NAME, "{scheme}://SHOP.invalid.:{default}/login"),
+        (NAME, "/login"),
+        (NAME, "{url}/login"),
+        ("bücher.invalid", "{scheme}://xn--bcher-kva.invalid/login"),
+        ("bücher.invalid", "{scheme}://bücher.invalid/login".encode().decode("latin-1")),
+    ],
+)
+def test_a_redirect_to_the_name_goes_to_the_checks_own_port(serve, is_tls, name, location):
+    site = serve({"/login": (500, "")}, is_tls)
+    scheme, default = ("https", 443) if is_tls else ("http", 80)
+    site.pages["/"] = (302, location.format(scheme=scheme, default=default, url=site.url))
+    options = f"name={name}&{TOKEN}" + "&verify=false" * is_tls
+    reason = f"HTTP 500 after a redirect to {scheme.upper()} port {site.port}"
+    assert check(f"{site.url}/#{options}") == reason
+    assert (
+        run_fallback_check(f"{scheme}://{{address}}/#{options}", Address(HOST, site.port), DEADLINE_S)
+        == reason
+    )
+    sent = {(each["HTTP_HOST"], each["HTTP_X_TOKEN"]) for each in site.requests}
+    assert sent == {(name.encode("idna").decode(), "secret")}
+
+
+def test_a_site_may_insist_on_its_port_in_the_host_header(serve):
+    def canonical(request):
+        address = f"{NAME}:{site.port}"
+        return (200, "") if request["HTTP_HOST"] == address else (301, f"http://{address}/")
+
+    site = serve({"/": canonical})
+    assert check(f"{site.url}/#name={NAME}") is None
+    assert len(site.requests) == 2
+
+
+@pytest.mark.parametrize("target", ["closed", "plain", "silent"])
+@pytest.mark.parametrize(
+    ("options", "passes"), [(BEHIND_TLS, True), ("", False), ("header=X-Forwarded-Proto:http", False)]
+)
+def test_unreachable_https_passes_only_if_tls_ends_at_a_proxy(serve, target, options, passes):
+    site = serve({})
+    remarks = []
+    with socket.create_server((HOST, 0)) as silent:
+        port = {"closed": free_ports(1)[0], "plain": site.port, "silent": silent.getsockname()[1]}[target]
+        site.pages["/"] = (302, f"https://{NAME}:{port}/login")
+        spec = parse_check(f"{site.url}/#name={NAME}&{options}")
+        reason = run_check(spec, 1.0 if target == "silent" else DEADLINE_S, remarks.append)
+    assert (reason is None, len(remarks)) == (passes, passes)
+    assert passes or reason.endswith(f"after a redirect to HTTPS port {port}")
+
+
+def test_the_forwarded_scheme_excuses_no_other_failure(serve):
+    (closed,) = free_ports(1)
+    secure = serve({"/": (502, ""), "/hung": lambda _: Event().wait()}, is_tls=True)
+    targets = {
+        "/http": f"http://{HOST}:{closed}/",
+        "/broken": secure.url + "/",
+        "/hung": secure.url + "/hung",
+    }
+    site = serve({path: (302, target) for path, target in targets.items()})
+    assert check(f"{site.url}/http#{BEHIND_TLS}").startswith("refuses connections")
+    assert check(f"{site.url}/broken#{BEHIND_TLS}").startswith("HTTP 502")
+    assert check(f"{site.url}/hung#{BEHIND_TLS}", 1.0).startswith("no answer")
+    assert check(f"https://{HOST}:{closed}/#{BEHIND_TLS}") == "refuses connections"
 
 
 @pytest.mark.parametrize("location", ["http://localhost:{port}/", "app://login", "http://[", ""])
