@@ -243,9 +243,9 @@ def test_the_name_of_an_existing_file_is_not_split() -> None:
 
 
 def test_only_commands_are_left_unexpanded() -> None:
-    text = 'notify.urls = "http://chat/${ZONE} exec:sh -c ${ZONE}"\ntags.a = "exec:${ZONE}"'
+    text = 'notify.urls = "http://chat/${ZONE} exec:send --zone=${ZONE}"\ntags.a = "exec:${ZONE}"'
     settings = load_settings(write("a.toml", text))
-    assert settings.notify.urls == ("http://chat/b", "exec:sh -c ${ZONE}")
+    assert settings.notify.urls == ("http://chat/b", "exec:send --zone=${ZONE}")
     assert settings.tags == {"a": "exec:b"}
 
 
