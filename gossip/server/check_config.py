@@ -6,9 +6,11 @@ node cannot run with, and warns about the others.
 
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
+from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
+from gossip.common.config.checks import parse_check, parse_fallback_check
 from gossip.common.config.files import ConfigPaths, is_special_file
 from gossip.common.config.loader import (
     ConfigError,
@@ -55,7 +57,8 @@ def check_settings(
         raise ConfigError(*faults)
     headline = "OK: a node that has no address yet" if is_waiting else f"OK: a node known as {own}"
     problems = find_security_problems(settings, find_exposed_keys(settings, paths), tls_events)
-    return [headline, *_describe_values(settings, loaded), *(f"warning: {each}" for each in problems)]
+    warnings = [f"warning: {each}" for each in problems]
+    return [headline, *_describe_values(settings, loaded), *_describe_host_headers(settings), *warnings]
 
 
 def prepare_start(settings: Settings) -> list[str]:
@@ -143,6 +146,18 @@ def find_tls_faults(
         if has_own_ip or not isinstance(error, AddressNotCoveredError):
             return error.problems
     return ()
+
+
+def _describe_host_headers(settings: Settings) -> Iterator[str]:
+    """Yield a note for each HTTP check whose Host header omits the port to which it connects."""
+    specs = {f"checks.{key}": parse_check(as_check_table(it)["run"]) for key, it in settings.checks.items()}
+    for key, service in settings.services.items():
+        if url := service.get("fallback_check"):
+            specs[f"services.{key}.fallback_check"] = parse_fallback_check(url, _ANY_ADDRESS)
+    for key, spec in specs.items():
+        name = spec.server_name
+        if name and not urlsplit(f"//{name}").port and urlsplit(spec.target).port not in (None, 80, 443):
+            yield f"note: {key} sends Host: {name}; if the server expects a port, write #name={name}:PORT"
 
 
 def _describe_values(settings: Settings, loaded: LoadedConfig | None) -> Iterator[str]:

@@ -9,7 +9,6 @@ from urllib.parse import unquote
 
 from msgspec import Struct
 
-from gossip.common.config.hostnames import to_ascii_hostname
 from gossip.common.config.urls import parse_command_line, parse_url
 from gossip.common.util.formatting import abbreviate, format_value
 from gossip.core.settings import Settings, as_check_table, is_follow_check, list_declared_tags, resolve_checks
@@ -40,7 +39,7 @@ _YEAR_S: Final = 365 * 86_400
 class CheckSpec(Struct, frozen=True):
     """A parsed health check. `target` is a URL, `HOST:PORT` for tcp, a path for follow, or empty for exec.
 
-    `server_name` is the name to request, and to expect in a certificate, instead of the URL's host. For
+    `server_name` is the `HOST[:PORT]` to request instead of the URL's; a certificate must have that host. For
     https, `ca_file` has the CAs to trust instead of the system's, and `verify` says whether to verify at all.
     The values in `headers` may be secret.
     """
@@ -73,7 +72,7 @@ def parse_check(text: str, expected: str = _CHECK_EXPECTED) -> CheckSpec:
                 return CheckSpec(
                     known,
                     url.geturl(),
-                    server_name=to_ascii_hostname(options["name"]) if "name" in options else "",
+                    server_name=_parse_name(options["name"]) if "name" in options else "",
                     ca_file=options.get("ca", ""),
                     verify=options.get("verify") != "false",
                     method=options.get("method", "GET").upper(),
@@ -130,6 +129,14 @@ def _parse_options(kind: str, fragment: str) -> tuple[dict[str, str], list[str]]
     if options.get("method", "GET").upper() not in _METHODS:
         raise ValueError(f"expected a method out of {', '.join(_METHODS)}")
     return options, headers
+
+
+def _parse_name(text: str) -> str:
+    """Return `HOST[:PORT]` in ASCII, as a Host header has it. Raises ValueError."""
+    if re.search(r"[/?#@%]", text):
+        raise ValueError("expected name=HOST or name=HOST:PORT")
+    name = parse_url(f"http://{text}", ("http",), _OPTIONS_EXPECTED).netloc
+    return text if text.isascii() and text.lower() == name else name
 
 
 def _parse_headers(texts: Sequence[str], *, has_credentials: bool) -> tuple[tuple[str, str], ...]:

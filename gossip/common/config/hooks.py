@@ -16,7 +16,7 @@ _NAMED_EVENTS: Final = ("user", "query")
 _SERF_EVENTS: Final = (*MEMBER_EVENTS, *_NAMED_EVENTS)
 _UNNAMED_EVENTS: Final = (*MEMBER_EVENTS, *HEALTH_EVENTS)
 # The events come before the first `=`, unless that belongs to the program: /opt/notify --to=me
-_EVENT_FILTER: Final = re.compile(r"\s*([^\s/=]+)\s*=")
+EVENT_FILTER: Final = re.compile(r"\A\s*([^\s/=]+)\s*=")
 _EVENT: Final = rf"(?:{'|'.join(_UNNAMED_EVENTS)}|(?:{'|'.join(_NAMED_EVENTS)})(?::[^\s/=,]+)?|\*)"
 _ONLY_EVENTS: Final = re.compile(rf"\s*{_EVENT}(?:,{_EVENT})*")
 
@@ -50,7 +50,7 @@ def split_hooks(text: str) -> list[str]:
 
 def parse_hook(text: str) -> Hook:
     """Parse `[EVENT[:NAME][,EVENT]=]PROGRAM [ARGUMENTS]`. Raises ValueError."""
-    found = _EVENT_FILTER.match(text)
+    found = EVENT_FILTER.match(text)
     events = tuple(found[1].split(",")) if found else ()
     command = text[found.end() :] if found else text
     for event in events:

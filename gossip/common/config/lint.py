@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from gossip.common.config.checks import find_overflow_warning, find_scope_warnings
+from gossip.common.config.hooks import EVENT_FILTER
 from gossip.common.config.loader import SETTINGS, ConfigError, get_setting_value, validate_setting
 from gossip.common.config.shell_operators import find_shell_hint
 from gossip.common.config.sinks import find_misplaced_options
@@ -85,9 +86,10 @@ def _find_shell_hints(settings: Settings) -> Iterator[str]:
     """Yield a hint for each command with shell syntax that may be meant as text."""
     texts = [(f"checks.{name}", as_check_table(check)["run"]) for name, check in settings.checks.items()]
     texts += [("notify.urls", text) for text in settings.notify.urls]
-    for key, text in texts:
-        kind, _, command = text.partition(":")
-        if kind.lower() == "exec" and (hint := find_shell_hint(command)):
+    commands = [(key, text, text[len("exec:") :]) for key, text in texts if text.lower().startswith("exec:")]
+    commands += [("hooks.run", text, EVENT_FILTER.sub("", text)) for text in settings.hooks.run]
+    for key, text, command in commands:
+        if hint := find_shell_hint(command):
             yield f"{abbreviate(key)} = {format_value(redact_command(text))}: {hint}"
 
 

@@ -156,6 +156,7 @@ def test_every_setting_refuses_such_a_command_without_repeating_it(assignment, k
     [
         ("checks.db=exec:mysql -phunter2&x", "checks.db"),
         ("checks.db.run=EXEC:mysql -phunter2&x", "checks.db"),
+        ("hooks.run=user,query:x=mysql -phunter2&x", "hooks.run"),
         ("notify.urls=exec:mysql https://ntfy.sh/hunter2?a&b", "notify.urls"),
     ],
 )
@@ -170,6 +171,11 @@ def test_follow_prints_the_hint(option, capsys):
     follow_command._parse_arguments(["--template=x", "--output=x", f"{option}=true hunter2&&false"])
     hint = capsys.readouterr().err
     assert f"warning: argument {option}: & has no" in hint and "hunter2" not in hint
+
+
+@pytest.mark.parametrize("hook", ["*=true a=1", "query:a&b=$HOME/bin/x", "user = ~/bin/x"])
+def test_the_events_of_a_hook_are_no_part_of_its_command(hook):
+    assert warnings_for(f"hooks.run={hook}") == []
 
 
 def test_urls_are_not_commands():

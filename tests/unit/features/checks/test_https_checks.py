@@ -18,7 +18,7 @@ NAME = "shop.example.org"
 
 class VirtualHosts(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        self.send_response(200 if self.headers["Host"] == NAME else 421)
+        self.send_response(200 if self.headers["Host"] in (NAME, f"{NAME}:8443") else 421)
         self.end_headers()
 
     def log_message(self, *_: object) -> None:
@@ -40,6 +40,7 @@ def url() -> Iterator[str]:
     ("options", "reason"),
     [
         (f"name={NAME}&ca=CA", None),
+        (f"name={NAME}:8443&ca=CA", None),
         (f"name={NAME}&verify=false", None),
         ("verify=false", "HTTP 421"),
         ("ca=CA", "certificate: issued for another name; set #name=HOST in the URL"),
@@ -61,6 +62,7 @@ def test_the_options_decide_which_certificate_passes(
     "text",
     [
         *(f"https://a/#{bad}" for bad in ("nmae=b", "name=", "name", "name=a/b", "verify=no", "ca=a&ca=b")),
+        *(f"http://a/#name={bad}" for bad in (":80", "a:0", "a:65536", "a:b", "me@a", "::1", "http://a")),
         "https://a/#ca=a&verify=false",
         "http://a/#name=b&ca=c",
         "tcp://a:1#name=b",

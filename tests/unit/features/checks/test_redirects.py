@@ -9,11 +9,13 @@ from gevent.event import Event
 from gevent.pywsgi import WSGIServer
 
 from gossip.common.config.checks import parse_check
+from gossip.common.config.loader import load_settings
 from gossip.core.settings import HealthSettings
 from gossip.core.wire.address import Address
 from gossip.features.checks.checker import HealthChecker
 from gossip.features.checks.runner import run_check, run_fallback_check
 from gossip.ops.doctor.checks_and_alerts import check_redirects
+from gossip.server.check_config import check_settings
 from gossip.server.commands.registry import run_command
 from tests.support.fake_node import FakeNodeApi
 from tests.support.processes import DEADLINE_S, HOST, free_ports
@@ -104,6 +106,10 @@ def test_the_name_option_counts_as_the_host_and_is_not_looked_up(serve):
         (NAME, "{scheme}://shop.invalid/login"),
         (NAME, "{scheme}://SHOP.invalid.:{default}/login"),
         (NAME, "/login"),
+        ("Shop.invalid:81", "{scheme}://shop.invalid:81/login"),
+        ("Shop.invalid:81", "/login"),
+        ("[2001:db8::1]", "{scheme}://[2001:DB8::1]/login"),
+        ("[2001:db8::1]:81", "{scheme}://[2001:db8::1]:81/login"),
         (NAME, "{url}/login"),
         ("bücher.invalid", "{scheme}://xn--bcher-kva.invalid/login"),
         ("bücher.invalid", "{scheme}://bücher.invalid/login".encode().decode("latin-1")),
@@ -122,6 +128,29 @@ def test_a_redirect_to_the_name_goes_to_the_checks_own_port(serve, is_tls, name,
     )
     sent = {(each["HTTP_HOST"], each["HTTP_X_TOKEN"]) for each in site.requests}
     assert sent == {(name.encode("idna").decode(), "secret")}
+
+
+def test_another_port_of_the_name_is_another_port_of_the_host(serve):
+    other = serve({"/": (500, "")})
+    site = serve({"/": (302, f"http://{NAME}:{other.port}/")})
+    assert check(f"{site.url}/#name={NAME}:81") == f"HTTP 500 after a redirect to HTTP port {other.port}"
+    assert other.requests[0]["HTTP_HOST"] == f"{NAME}:{other.port}"
+
+
+@pytest.mark.parametrize(
+    ("url", "is_noted"),
+    [
+        ("{}:8080/#name=shop", True),
+        ("{}:8080/#name=shop:8080", False),
+        ("{}:80/#name=shop", False),
+        ("{}:8080/", False),
+    ],
+)
+def test_check_config_shows_a_host_header_without_the_checks_port(url, is_noted):
+    service = f'{{tags=["role=web"], port_tag="http", fallback_check="http://{url.format("{host}")}"}}'
+    settings = load_settings("/dev/null", [f"checks.a=http://{url.format(HOST)}", f"services.b={service}"])
+    noted = [line.split()[1] for line in check_settings(settings) if "sends Host: shop;" in line]
+    assert noted == ["checks.a", "services.b.fallback_check"] * is_noted
 
 
 def test_a_site_may_insist_on_its_port_in_the_host_header(serve):
