@@ -218,8 +218,7 @@ def _refuse_unsecured_start(settings: Settings, files: Sequence[str]) -> None:
 def run_node(args: argparse.Namespace) -> int:
     """Run a node until it stops, or only validate its settings (`--check-config`); return the exit status."""
     with defer_interrupt():
-        from gossip.common.config.checks import find_plugin_hints
-        from gossip.common.config.lint import find_omitted_edits, find_setting_warnings
+        from gossip.common.config.lint import find_command_hints, find_omitted_edits, find_setting_warnings
         from gossip.server.log.catalogue import find_shadowed_fields
 
     if args.is_bare_check:
@@ -230,7 +229,7 @@ def run_node(args: argparse.Namespace) -> int:
         *find_omitted_edits(args.config or ()),
         *source.loaded.warnings,
         *find_setting_warnings(settings, is_typed=source.is_typed),
-        *find_plugin_hints(settings),
+        *find_command_hints(settings),
         *find_shadowed_fields(settings.log.fields),
     ]
     if args.check_config:

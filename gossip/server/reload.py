@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from gossip.common.config import loader
 from gossip.common.config.files import is_special_file
-from gossip.common.config.lint import find_setting_warnings
+from gossip.common.config.lint import find_command_hints, find_setting_warnings
 from gossip.common.config.loader import (
     ConfigError,
     ConfigSource,
@@ -275,6 +275,7 @@ def _list_warnings(settings: Settings, *, is_typed: bool = True) -> list[str]:
     """Return the warnings that a start with these settings would give about them."""
     return [
         *find_setting_warnings(settings, is_typed=is_typed),
+        *find_command_hints(settings),
         *find_shadowed_fields(settings.log.fields),
         *find_runtime_faults(settings),
     ]

@@ -6,7 +6,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from gossip.common.config.checks import find_overflow_warning, find_scope_warnings
+from gossip.common.config.checks import find_overflow_warning, find_plugin_hints, find_scope_warnings
 from gossip.common.config.hooks import EVENT_FILTER
 from gossip.common.config.loader import SETTINGS, ConfigError, get_setting_value, validate_setting
 from gossip.common.config.shell_operators import find_shell_hint
@@ -36,11 +36,25 @@ def find_setting_warnings(settings: Settings, *, is_typed: bool = True) -> Itera
     """
     if is_typed:
         yield from _find_typos(settings)
-    yield from _find_shell_hints(settings)
     yield from find_scope_warnings(settings)
     if overflow := find_overflow_warning(settings):
         yield overflow
     yield from find_misplaced_options(settings.log.sinks)
+
+
+def find_command_hints(settings: Settings) -> Iterator[str]:
+    """Yield a hint for each command that may not do what its author expects.
+
+    These are guesses, so unlike a warning about a setting, a hint is no problem for `status` or `doctor`.
+    """
+    yield from find_plugin_hints(settings)
+    texts = [(f"checks.{name}", as_check_table(check)["run"]) for name, check in settings.checks.items()]
+    texts += [("notify.urls", text) for text in settings.notify.urls]
+    commands = [(key, text, text[len("exec:") :]) for key, text in texts if text.lower().startswith("exec:")]
+    commands += [("hooks.run", text, EVENT_FILTER.sub("", text)) for text in settings.hooks.run]
+    for key, text, command in commands:
+        if hint := find_shell_hint(command):
+            yield f"{abbreviate(key)} = {format_value(redact_command(text))}: {hint}"
 
 
 def find_omitted_edits(paths: Iterable[str]) -> Iterator[str]:
@@ -80,17 +94,6 @@ def _find_typos(settings: Settings) -> Iterator[str]:
     for text in settings.hooks.run:
         if typo := find_quote_typo(text):
             yield f"hooks.run = {format_value(redact_command(text))}: {typo}"
-
-
-def _find_shell_hints(settings: Settings) -> Iterator[str]:
-    """Yield a hint for each command with shell syntax that may be meant as text."""
-    texts = [(f"checks.{name}", as_check_table(check)["run"]) for name, check in settings.checks.items()]
-    texts += [("notify.urls", text) for text in settings.notify.urls]
-    commands = [(key, text, text[len("exec:") :]) for key, text in texts if text.lower().startswith("exec:")]
-    commands += [("hooks.run", text, EVENT_FILTER.sub("", text)) for text in settings.hooks.run]
-    for key, text, command in commands:
-        if hint := find_shell_hint(command):
-            yield f"{abbreviate(key)} = {format_value(redact_command(text))}: {hint}"
 
 
 def _find_misplaced_settings(table: str, entries: Mapping[str, str], settings: Settings) -> Iterator[str]:

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from gossip.common.config.errors import ConfigError
-from gossip.common.config.lint import find_setting_warnings
+from gossip.common.config.lint import find_command_hints, find_setting_warnings
 from gossip.common.util.manifest import describe_omitted_modules, list_installed_files
 from gossip.common.util.program import (
     MANUAL_DIR,
@@ -176,7 +176,7 @@ def _require_passing_checks(target: InstallTarget, watched: Mapping[str, CheckSe
 
 def _warn_about_settings(plan: PlannedSettings, *, is_being_secured: bool) -> None:
     settings = plan.settings
-    for warning in (*plan.warnings, *find_setting_warnings(settings)):
+    for warning in (*plan.warnings, *find_setting_warnings(settings), *find_command_hints(settings)):
         _print_line(WARNING_PREFIX + warning)
     print_lines(NOTE_PREFIX + note for note in plan.notes)
     is_half_secured = settings.tls.mode == "prefer" and not (is_being_secured or settings.gossip.allow)

@@ -60,6 +60,15 @@ def test_a_role_moves_at_once_and_survives_a_restart_of_gossipd(spawn, tmp_path,
     assert not balancer.events("member_ill")
 
 
+def test_a_hint_about_a_command_is_shown_but_is_no_problem(spawn):
+    (port,) = free_ports(1)
+    node = spawn(Node, port, *settings(checks__web="exec:true check_web /status?json&full"))
+    hints = " ".join(each["reason"] for each in node.wait_event("config_warning", 2))
+    assert "set warn_exit = 1" in hints and "& has no special meaning" in hints
+    status = json.loads(node.ask("status --json")[0])
+    assert not status["setting_warnings"] and "setting" not in [each["kind"] for each in status["problems"]]
+
+
 def test_a_warning_alerts_and_a_failure_after_it_alerts_again(spawn, tmp_path):
     def let_plugin_say(text, status):
         (tmp_path / "next").write_text(f"echo '{text}'; exit {status}\n")

@@ -6,15 +6,15 @@ from functools import partial
 
 import pytest
 
-from gossip.common.config.lint import find_setting_warnings
+from gossip.common.config.lint import find_command_hints
 from gossip.common.config.loader import ConfigError, load_settings
 from gossip.common.config.shell_operators import check_split_command, find_shell_hint, split_command
 from gossip.ops.deploy import roll_options
 from gossip.ops.follow import command as follow_command
 
 
-def warnings_for(*assignments):
-    return list(find_setting_warnings(load_settings("/dev/null", assignments)))
+def hints_for(*assignments):
+    return list(find_command_hints(load_settings("/dev/null", assignments)))
 
 
 def refusal_of(command):
@@ -161,7 +161,7 @@ def test_every_setting_refuses_such_a_command_without_repeating_it(assignment, k
     ],
 )
 def test_a_hint_names_the_setting_and_the_program_but_no_argument(assignment, key):
-    (hint,) = warnings_for(assignment)
+    (hint,) = hints_for(assignment)
     assert hint.startswith(key) and "mysql" in hint and "sh -c 'YOUR COMMAND'" in hint
     assert "hunter2" not in hint
 
@@ -175,11 +175,11 @@ def test_follow_prints_the_hint(option, capsys):
 
 @pytest.mark.parametrize("hook", ["*=true a=1", "query:a&b=$HOME/bin/x", "user = ~/bin/x"])
 def test_the_events_of_a_hook_are_no_part_of_its_command(hook):
-    assert warnings_for(f"hooks.run={hook}") == []
+    assert hints_for(f"hooks.run={hook}") == []
 
 
 def test_urls_are_not_commands():
-    assert warnings_for("checks.web=http://h/a;b|c", "notify.urls=https://h/a;b") == []
+    assert hints_for("checks.web=http://h/a;b|c", "notify.urls=https://h/a;b") == []
 
 
 @pytest.mark.parametrize(
