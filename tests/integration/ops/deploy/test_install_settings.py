@@ -62,6 +62,13 @@ def test_a_check_can_become_a_table(tmp_path):
     }
 
 
+def test_a_check_becomes_a_role_check_as_its_tag_leaves_the_settings(tmp_path):
+    install(tmp_path, "tags.writes=5432", "checks.primary=exec:a")
+    settings = install(tmp_path, "tags.writes=", "checks.primary.sets_tags=writes=5432")
+    assert settings.checks == {"primary": {"run": "exec:a", "sets_tags": {"writes": "5432"}}}
+    assert install(tmp_path).checks == settings.checks and not settings.tags
+
+
 def test_install_warns_about_a_command_that_needs_a_shell(tmp_path, capfd):
     python = tmp_path / "usr" / "bin" / f"python3.{sys.version_info.minor}"
     python.parent.mkdir(parents=True)

@@ -2,8 +2,10 @@
 
 import shlex
 import shutil
+import socket
+import sys
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from threading import Thread
@@ -49,6 +51,21 @@ def test_an_invalid_check_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r"expected |no closing"):
         parse_check(text)
     assert "checks.web" in error_of(sets=[f"checks.web={text}"])
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems complete the handshake")
+def test_a_tcp_check_takes_no_place_in_a_backlog_but_fails_while_that_is_full() -> None:
+    backlog = 5  # on a busy host, a delayed ACK may leave before its reset now and then
+    with ExitStack() as stack:
+        frozen = stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=backlog))
+        address = frozen.getsockname()
+        check = parse_check(f"tcp://127.0.0.1:{address[1]}")
+        assert [checks.run_check(check, DEADLINE_S) for _ in range(backlog + 3)] == [None] * (backlog + 3)
+        for _ in range(backlog + 1):
+            client = stack.enter_context(socket.socket())
+            client.setblocking(False)
+            client.connect_ex(address)
+        assert checks.run_check(check, 0.1) == "no answer within 0.1 s"
 
 
 def test_checks_are_settings_with_user_defined_names() -> None:

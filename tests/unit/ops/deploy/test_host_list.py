@@ -32,6 +32,7 @@ def read(tmp_path, capsys):
         r'hooks.run=[ "/bin/a \"b ] c\" #d", "/bin/e f,g" ]',
         'log.fields={release="1.10"}',
         'checks."a b"={ run = "exec:a b", every_s = 2, affects = ["http"] }',
+        'checks.primary={ run = "exec:a b", sets_tags = { writes = 5432 } }',
         'services.shop={ tags = { role = "web" }, fail_open = false }',
         r"""checks.db={ run = '''exec:grep -q 'state\s*ok' /run/db''', affects = ["db"] }""",
         r'''hooks.run=["""/bin/sh -c "a b" c"""]''',
