@@ -56,6 +56,7 @@ from gossip.core.wire.binding import UNBOUND
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.legacy_table import DecodedReply, decode_reply, parse_entry
 from gossip.core.wire.messages import (
+    ASK,
     SAME,
     describe_cluster_mismatch,
     encode_binding_report,
@@ -309,7 +310,7 @@ class ReplyHandler:
         if peer in self._membership.tombstones.misbehaving and self._relays_forgery(reply):
             return Invalid("forged_word")
         if entry is None:
-            # A member's `#same` proves that it is alive. So does garbage, although that earns a strike.
+            # A member's `#same` proves that it is alive. So does its own garbage, which earns a strike.
             is_alive = SAME in decoded.messages or self._is_own_garbage(reply) or _names_itself(peer, decoded)
             if not is_alive or member is None:
                 return Invalid("no_own_entry")
@@ -330,17 +331,15 @@ class ReplyHandler:
         return self._check_binding(reply, record) or accepted
 
     def _is_own_garbage(self, reply: _Reply) -> bool:
-        """Return whether the reply is garbage from the node itself, and not from another program at its port.
+        """Return whether the reply is garbage that counts as a member's own, whatever its stream carries.
 
-        A web server may take the port of a member that has just refused a connection, or answer at a wrongly
-        advertised address. So a node that is no member must also have sent garbage on its stream.
+        A web server may answer at the IP of a lost host. So garbage from a member with a key is only a failed
+        probe if it answers `#ask` or follows a failure. A legacy peer can lie with nothing but garbage.
         """
-        if not reply.decoded.mostly_rejected:
+        member = self._table.get(reply.peer)
+        if member is None or not reply.decoded.mostly_rejected or member.protocol is PeerProtocol.UNCONFIRMED:
             return False
-        known = self._membership.lookup(reply.peer)
-        if isinstance(known, Member):
-            return known.protocol is not PeerProtocol.UNCONFIRMED
-        return known is None and self._streams.has_garbled(reply.peer)
+        return member.protocol is PeerProtocol.LEGACY or not reply.request.payload.startswith(ASK)
 
     def _relays_forgery(self, reply: _Reply) -> bool:
         """Return whether the reply has a forged record. This verifies every new record, which is slow."""
@@ -768,8 +767,11 @@ class ReplyHandler:
         if is_accepted or (reply.request.purpose.is_operator_requested and self._membership.allows(peer)):
             reply.merged.is_round_pull = reply.request.purpose is RequestPurpose.ROUND
             self._merger.merge_reply_lines(peer, reply.decoded, reply.merged, reply.now)
-        if self._is_own_garbage(reply):
+        is_confirmed = reply.decoded.mostly_rejected and self._streams.has_garbled(peer)
+        if self._is_own_garbage(reply) or (is_confirmed and not self._membership.has_tombstone(peer)):
             reply.merged.events += self._hearsay.strike(peer, "rejected_lines", reply.now)
+            if peer in self._table.native_peers and not is_confirmed:
+                self._membership.schedule_probe(peer, reply.now)  # another program may have its address
 
     def _observe_convergence(self, reply: _Reply) -> None:
         """Track any state change that the reply brought, and whether the peer has the latest one."""

@@ -4,7 +4,7 @@ import pytest
 
 from gossip.core import events as ev
 from gossip.core.states import MemberState
-from gossip.core.wire.messages import encode_audit, encode_pull
+from gossip.core.wire.messages import ASK, encode_audit, encode_pull
 from tests.support.core.harness import (
     A,
     B,
@@ -136,6 +136,40 @@ def test_a_member_whose_port_another_program_has_taken_is_dead_and_gets_no_strik
     world.run(20)
     assert world.blacklisted()[A] == "no_own_entry"
     assert not [event for _, event in world.events if isinstance(event, ev.StrikeGiven)]
+
+
+@pytest.mark.parametrize("garbles_stream", [False, True])
+def test_garbage_in_answer_to_ask_is_a_failed_probe_and_a_strike_only_if_the_stream_has_some(garbles_stream):
+    world = make_world()
+    stream, _ = world.open_inbound(A)
+    if garbles_stream:
+        world.receive(stream, GARBAGE)
+    assert requests_by_peer(world.node.handle_missed_heartbeat(stream, world.now))[A].payload.startswith(ASK)
+    out = world.reply(A, GARBAGE)
+    assert world.node.membership.detector.failed_probes(A) == 1
+    assert len(events_of_type(out, ev.StrikeGiven)) == garbles_stream
+
+
+def test_a_member_with_a_key_is_probed_at_once_after_a_strike_for_a_pull():
+    world = make_world()
+    world.receive(world.open_outbound(B), encode_audit(A))
+    start_audits(world)
+    out = world.reply(A, GARBAGE)
+    assert events_of_type(out, ev.StrikeGiven) == [ev.StrikeGiven(A, "rejected_lines", 1)]
+    assert requests_by_peer(out)[A].payload.startswith(ASK)
+
+
+@pytest.mark.parametrize("tls", ["off", "require"])
+def test_a_peer_without_a_key_earns_a_strike_for_garbage_in_answer_to_a_probe(tls):
+    world = make_world(tls={"mode": tls})
+    legacy = nth_address(0)
+    world.admit_legacy(legacy)
+    probe = requests_by_peer(world.node.handle_dial_failure(legacy, world.now))[legacy]
+    assert probe.payload.startswith(ASK) is (tls == "require")
+    out = world.reply(legacy, GARBAGE)
+    assert events_of_type(out, ev.StrikeGiven) == [ev.StrikeGiven(legacy, "rejected_lines", 1)]
+    assert legacy not in requests_by_peer(out)
+    assert not world.node.membership.detector.failed_probes(legacy)
 
 
 def test_only_the_banned_host_itself_can_bring_its_retry_forward_by_dialling():
