@@ -618,10 +618,9 @@ class ReplyHandler:
         peer = reply.peer
         request = reply.request
         merged = reply.merged
-        if request.purpose is RequestPurpose.JOIN:
+        if peer in membership.tombstones.seeds:
             sender = parse_record(find_first_record(reply.raw.data) or b"")
-            if sender is not None:
-                self._join_schedule.observe_sender(peer, sender.address)
+            self._join_schedule.observe_sender(peer, sender.address if sender else peer)
         is_newly_reused = reason == ADDRESS_REUSED and peer not in membership.reused_addresses
         if is_newly_reused:
             membership.reused_addresses.add(peer)

@@ -1,8 +1,8 @@
 """Joining: when to resolve the seed names in `node.join`, and which of their addresses to pull from.
 
-The node tries the seeds every tick until one replies. After that it keeps trying the seeds that it does not
-know, every `blacklist_base_s`, because the first to reply may be malicious or in a small partition. While it
-knows them all, it only resolves their names again, with exponential back-off.
+The node tries the seeds every tick until one replies. After that it keeps trying those that are not members,
+every `blacklist_base_s`: the first to reply may be malicious or in a small partition, and a load balancer may
+lead to a new node. While all are members, it only resolves their names, because a seed may get a new IP.
 
 In a mass start every node calls the same seed. So a seed that times out or sheds the request is left alone
 for a while, with exponential back-off and jitter. A refused connection costs the seed nothing.
@@ -10,7 +10,7 @@ for a while, with exponential back-off and jitter. A refused connection costs th
 With more seeds than request slots, the seeds take turns: those that got no slot go first at the next attempt.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from math import inf
 from random import Random
 from typing import NamedTuple
@@ -25,6 +25,7 @@ from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 
 _BUSY_SEED_TICKS, _BUSY_SEED_MAX_TICKS = 0.25, 4
+_MAX_LOOKUP_WAIT_S = 30.0
 
 
 class _Backoff(NamedTuple):
@@ -72,18 +73,18 @@ class JoinSchedule:
         if not self._has_joined():
             self._schedule_lookup(self._tick_s, mono)
             return True
-        is_due = mono >= self._next_lookup_at
+        blacklist = self._settings.current.blacklist
+        limit_s = blacklist.blacklist_max_s if self._are_all_seeds_members() else blacklist.blacklist_base_s
+        longest_s = max(self._tick_s, min(limit_s, _MAX_LOOKUP_WAIT_S))
+        waited_s = mono - self._looked_up_at
+        is_due = waited_s >= self._wait_s or waited_s + self._tick_s > longest_s  # the next tick is too late
         if is_due:
-            blacklist = self._settings.current.blacklist
-            longest_s = blacklist.blacklist_max_s if self._knows_all_seeds() else blacklist.blacklist_base_s
-            longest_s = max(longest_s, self._tick_s)
             self._schedule_lookup(next_backoff_s(self._wait_s, self._tick_s, longest_s), mono)
         return is_due
 
-    def _knows_all_seeds(self) -> bool:
-        """Return whether every address from the last lookup is a member or has a tombstone."""
+    def _are_all_seeds_members(self) -> bool:
         seeds = (seed for addresses in self._addresses.values() for seed in addresses)
-        return all(self._membership.lookup(seed) is not None for seed in seeds)
+        return all(seed in self._membership.table for seed in seeds)
 
     @property
     def leads_to_itself(self) -> bool:
@@ -100,8 +101,10 @@ class JoinSchedule:
         return address in self._membership.tombstones.seeds or address in self._senders.values()
 
     def observe_sender(self, seed: Address, sender: Address) -> None:
-        """Note who has replied to a join request. Behind NAT or a floating IP, the two addresses differ."""
-        self._senders[seed] = sender
+        """Note who has replied at a seed's address. Behind NAT or a floating IP, the two addresses differ."""
+        self._senders.pop(seed, None)
+        if sender != seed:
+            self._senders[seed] = sender
 
     @property
     def has_tried_all(self) -> bool:
@@ -122,9 +125,10 @@ class JoinSchedule:
         )
 
     def addresses_to_pull(self, addresses: Sequence[Address], mono: float) -> list[Address]:
-        """Return the seed addresses to pull from: all before joining, and afterwards only unknown ones.
+        """Return the seed addresses to pull from: all before joining, and then unknown or failing ones.
 
-        Seeds with a tombstone then follow the tombstone's retry schedule. Seeds in back-off are left out.
+        Seeds with a tombstone then follow the tombstone's retry schedule, unless another node has taken over
+        the address: a retry would ignore that node's table. Seeds in back-off are left out.
         """
         table = self._membership.table
         tombstones = self._membership.tombstones
@@ -136,7 +140,9 @@ class JoinSchedule:
             # A node whose only seed is itself needs no reply.
             self._answered = set(addresses) == {table.local_record.address}
             return due
-        return [each for each in due if each not in table and each not in tombstones]
+        failing = {seed for name in self.failures for seed in self._addresses.get(name, ())}
+        doubtful = (each for each in due if each not in table or each in failing)
+        return [each for each in doubtful if each not in tombstones or each in self._senders]
 
     def order_by_turn(self, seeds: Sequence[Address]) -> list[Address]:
         """Begin an attempt: return `seeds`, starting with those that the previous attempt postponed."""
@@ -149,7 +155,7 @@ class JoinSchedule:
         self._postponed.append(seed)
 
     def handle_lookup(self, found: Mapping[str, Sequence[Address] | str]) -> list[ev.Event]:
-        """Store each name's addresses or lookup error. Return JoinFailed for errors not yet reported."""
+        """Store each name's addresses or lookup error. Return events for names that fail or recover."""
         own = self._membership.table.local_record.address
         self._addresses = {name: {*each} - {own} for name, each in found.items() if not isinstance(each, str)}
         seeds = set[Address]().union(*self._addresses.values())
@@ -157,7 +163,8 @@ class JoinSchedule:
         self._tried &= seeds
         self._senders = {seed: sender for seed, sender in self._senders.items() if seed in seeds}
         unknown = ((name, reason) for name, reason in found.items() if isinstance(reason, str))
-        return [event for name, reason in unknown for event in self._report(name, reason, None)]
+        failed = [event for name, reason in unknown for event in self._report(name, reason, None)]
+        return failed + self._recover(name for name, others in self._addresses.items() if not others)
 
     def handle_pull_result(self, finished: ev.Event, mono: float) -> list[ev.Event]:
         """Apply the outcome of any request. Return events for seed names that fail or recover.
@@ -181,17 +188,15 @@ class JoinSchedule:
                     self._back_off(peer, mono)
                 if self._has_left_since_start(peer):
                     return []
-            case ev.PullFinished(against="no_own_entry", detail=None, entries=entries) if entries:
-                return []  # the seed advertises another address, which its table contains
+            case ev.PullFinished(peer=peer, against="no_own_entry", detail=None, entries=entries) if (
+                entries or peer in self._senders
+            ):
+                return self._handle_answer(peer)  # the seed advertises another address, as its reply shows
             case ev.PullFinished(peer=peer, purpose=RequestPurpose.JOIN, against=str(reason), detail=detail):
                 self._failed.add(peer)
             case ev.PullFinished(peer=peer, against=None) if peer in self._membership.table:
-                self._failed.discard(peer)
-                names = [name for name in self._reported if peer in self._addresses.get(name, ())]
-                for name in names:
-                    del self._reported[name]
-                    del self.failures[name]
-                return [ev.JoinRecovered(name) for name in names]
+                self.observe_sender(peer, peer)
+                return self._handle_answer(peer)
             case _:
                 return []
         names = [
@@ -200,6 +205,17 @@ class JoinSchedule:
             if peer in addresses and addresses <= self._failed
         ]
         return [event for name in names for event in self._report(name, reason, detail)]
+
+    def _handle_answer(self, seed: Address) -> list[ev.Event]:
+        self._failed.discard(seed)
+        return self._recover(name for name, addresses in self._addresses.items() if seed in addresses)
+
+    def _recover(self, working: Iterable[str]) -> list[ev.Event]:
+        names = [name for name in working if name in self._reported]
+        for name in names:
+            del self._reported[name]
+            del self.failures[name]
+        return [ev.JoinRecovered(name) for name in names]
 
     def _update_failures(self, failed: ev.PullFailed) -> None:
         """Replace the cause for the failing names of a peer. A dead seed gets retries instead of joins."""
@@ -246,4 +262,4 @@ class JoinSchedule:
 
     def _schedule_lookup(self, wait_s: float, mono: float) -> None:
         self._wait_s = wait_s
-        self._next_lookup_at = mono + wait_s
+        self._looked_up_at = mono

@@ -52,11 +52,28 @@ def test_the_back_off_for_a_silent_seed_is_capped_at_blacklist_base_s(base_round
     assert rounds_asked(joined_through_a(blacklist={"blacklist_base_s": base_rounds * ROUND_S}), 24) == rounds
 
 
-def test_while_all_seeds_are_known_lookups_back_off_up_to_blacklist_max_s() -> None:
-    world = joined_through_a(blacklist={"blacklist_max_s": 16 * ROUND_S})
+@pytest.mark.parametrize(
+    ("max_s", "rounds"),
+    [(600.0, [1, 3, 7, 15, 25, 35, 45]), (6 * ROUND_S, [1, 3, 7, 13, 19, 25, 31, 37, 43])],
+)
+def test_while_all_seeds_are_members_lookups_back_off_up_to_30_seconds(max_s, rounds) -> None:
+    world = joined_through_a(blacklist={"blacklist_max_s": max_s})
     world.admit_legacy(B)
-    lookups = [number for number in range(1, 70) if ResolveJoinNames() in world.tick(ROUND_S).effects]
-    assert lookups == [1, 3, 7, 15, 31, 47, 63]
+    assert [number for number in range(1, 46) if ResolveJoinNames() in world.tick(ROUND_S).effects] == rounds
+
+
+def test_the_loss_of_a_seed_shortens_the_current_wait_for_a_lookup() -> None:
+    world = joined_through_a()
+    world.admit_legacy(B)
+    for _ in range(25):  # the last round has a lookup
+        world.tick(ROUND_S)
+        world.reply_to_all()
+    world.node.block(B, world.now)
+    assert [number for number in range(1, 10) if ResolveJoinNames() in world.tick(ROUND_S).effects] == [
+        3,
+        6,
+        9,
+    ]
 
 
 def test_waits_are_never_shorter_than_a_round() -> None:
@@ -85,13 +102,13 @@ def test_a_failed_try_after_joining_counts_for_nothing() -> None:
 
 def test_a_node_that_is_alone_again_tries_every_round_and_resets_its_back_off() -> None:
     world = joined_through_a()
-    assert rounds_asked(world, 20) == [1, 3, 7, 11, 15, 19]
+    assert rounds_asked(world, 20) == [1, 3, 6, 9, 12, 15, 18]
     world.lose(A)
     assert world.accepted_records() == {}
     assert [ResolveJoinNames() in world.tick(ROUND_S).effects for _ in range(2)] == [True] * 2
     world.node.handle_join([A], world.now)
     world.reply(A, world.entry(A))
-    assert rounds_asked(world, 8) == [1, 3, 7]
+    assert rounds_asked(world, 8) == [1, 3, 6]
 
 
 @pytest.mark.parametrize("names", [(), NAMES["join"]])
@@ -152,6 +169,45 @@ def test_a_seed_that_is_not_admitted_has_failed_unless_it_listed_others() -> Non
     assert join_events(world.reply(D, world.record(D, age_s=-600))) == [
         JoinFailed(str(D), "no_own_entry", behind)
     ]
+
+
+@pytest.mark.parametrize("is_legacy", [False, True])
+@pytest.mark.parametrize("is_member", [False, True])
+def test_a_seed_fails_only_while_no_node_answers_at_its_address(is_legacy, is_member) -> None:
+    world = NodeHarness(node={"join": (str(B),)})
+    behind = world.entry(A) if is_legacy else world.record(A)
+    if is_member:
+        world.connect_and_reply(A, behind)
+    events = []
+    for line in (behind, b"HTTP/1.1 503 Service Unavailable", behind, behind):
+        world.node.handle_join([B], world.now)
+        events.append(join_events(world.reply(B, line)))
+    assert events == [[], [JoinFailed(str(B), "no_own_entry")], [JoinRecovered(str(B))], []]
+
+
+def test_a_failing_name_that_now_leads_to_a_member_is_tried_once_more() -> None:
+    world = joined_through_a()
+    name = NAMES["join"][0]
+    world.node.handle_join([B], world.now, {name: [B]})
+    assert join_events(world.fail(B)) == [JoinFailed(name, "refused")]
+    assert requested_peers(world.node.handle_join([A], world.now, {name: [A]}).effects) == [A]
+    assert join_events(world.reply(A, world.entry(A))) == [JoinRecovered(name)]
+    assert not requested_peers(world.node.handle_join([A], world.now, {name: [A]}).effects)
+
+
+def test_a_rebuilt_seed_recovers_when_its_name_follows() -> None:
+    name = NAMES["join"][0]
+    world = NodeHarness(node={"join": (name,)})
+    world.node.handle_join([B], world.now, {name: [B]})
+    assert join_events(world.fail(B)) == [JoinFailed(name, "refused")]
+    assert join_events(world.node.handle_join([OWN], world.now, {name: [OWN]})) == [JoinRecovered(name)]
+
+
+def test_a_seed_that_leads_to_a_node_of_another_cluster_fails() -> None:
+    world = NodeHarness(node={"join": (str(B),)})
+    world.node.handle_join([B], world.now)
+    (failed,) = join_events(world.reply(B, b"#cluster prod", world.record(A)))
+    assert failed.reason == "cluster_mismatch"
 
 
 def test_a_member_that_is_of_another_cluster_now_has_not_answered() -> None:
