@@ -31,10 +31,8 @@ from gossip.core.legacy import build_entry_rules
 from gossip.core.membership import bindings
 from gossip.core.membership.address_reuse import (
     ADDRESS_REUSED,
-    FOREIGN_SEED,
     has_unexplained_key,
     identifies_cluster,
-    is_foreign_seed,
     is_former_host,
     list_other_nodes,
     lists_this_cluster,
@@ -133,15 +131,11 @@ class MayBeJoining(Struct, frozen=True):
     """The peer has just started with a new key, and lists nobody yet. Its seeds may be in another cluster."""
 
 
-class ForeignSeed(Struct, frozen=True):
-    """A new seed, which did not answer when this node started, is in another unnamed cluster."""
-
-
 class Obsolete(Struct, frozen=True):
     """The peer got a tombstone while the request was open."""
 
 
-type UnknownAffiliation = NeedsTable | MayBeJoining | ForeignSeed
+type UnknownAffiliation = NeedsTable | MayBeJoining
 type Outcome = (
     Answered | Leaving | NotAdmitted | Contradicting | Invalid | OtherCluster | UnknownAffiliation | Obsolete
 )
@@ -221,8 +215,6 @@ class ReplyHandler:
             case MayBeJoining():
                 reply.request.repeat_at = now.mono + _JOINING_REPROBE_S
                 self._close_reply(reply, out, answered=None)
-            case ForeignSeed():
-                self._close_reply(reply, out, answered=False, against=FOREIGN_SEED)
             case Obsolete():
                 self._close_reply(reply, out, answered=True)
         self._settle_streams(peer, now)
@@ -294,9 +286,6 @@ class ReplyHandler:
         cluster = parse_cluster_name(reply.raw.data)
         if reply.raw.data and decoded.is_from_other_cluster(cluster, self._settings.current.node.cluster):
             return OtherCluster(cluster)
-        is_new_seed = reply.request.purpose is RequestPurpose.JOIN and self._membership.has_new_seeds
-        if is_new_seed and is_foreign_seed(self._membership, peer, self._list_other_nodes(reply)):
-            return ForeignSeed()
         record_line = find_first_record(reply.raw.data)
         if self._is_from_another_node(reply, record_line):
             return Invalid("no_own_entry")
@@ -433,7 +422,8 @@ class ReplyHandler:
         # A probe stops reading after the record, and the replies to `#ask` and `#pull` omit members.
         if reply.raw.end is ReplyEnd.ENOUGH or (reply.request.payload and record is not None):
             return NeedsTable()
-        listed = self._list_other_nodes(reply)
+        rules = build_entry_rules(self._settings.current, reply.peer, reply.now)
+        listed = list_other_nodes(reply.peer, reply.decoded.seen, rules)
         if lists_this_cluster(membership, listed):
             return None
         if not all(entry.address in membership.restored for entry in listed):
@@ -443,10 +433,6 @@ class ReplyHandler:
         if not is_former_host(membership, reply.peer, record, reply.request.probes):
             return Invalid(ADDRESS_REUSED)
         return None
-
-    def _list_other_nodes(self, reply: _Reply) -> list[Entry]:
-        rules = build_entry_rules(self._settings.current, reply.peer, reply.now)
-        return list_other_nodes(reply.peer, reply.decoded.seen, rules)
 
     def _explain_rejection(self, reply: _Reply, *, has_entry: bool) -> str | None:
         """Return why a candidate's own record or entry was rejected, for the operator, or None."""

@@ -114,7 +114,7 @@ class Snapshot(Struct, frozen=True):
     forgotten: tuple[HostIdentity, ...] | None = None  # None up to version 0.9.0
     hook_state: Any = field(default=None, name="hooks")  # None up to version 0.11.0
     check_state: CheckState | None = field(default=None, name="checks")  # None up to version 0.14.0
-    # The `node.join` that leads to these members. None up to version 0.16.0, and until a seed answers.
+    # The `node.join` that leads to these members. None if unknown, as up to version 0.16.0.
     seeds: tuple[str, ...] | None = None
 
 

@@ -10,7 +10,6 @@ _TEXT_MAX = 200  # characters of untrusted text to display
 REJECTION_REASONS = {  # why a peer that responded was not admitted
     "cluster_mismatch": "it belongs to another cluster",
     "address_reused": "it has a new key and knows no member of this cluster",
-    "other_cluster": "it knows no member of this cluster",
     "no_own_entry": "its table has no entry for itself",
     "rejected_lines": "most of its lines are invalid; pull --raw shows them",
     "forged_word": "it still relays forged records",

@@ -22,7 +22,6 @@ from gossip.core.wire.legacy_table import EntryRules, parse_entry
 from gossip.core.wire.record import Record, parse_record
 
 ADDRESS_REUSED = "address_reused"
-FOREIGN_SEED = "other_cluster"
 _JOINING_S = 3.0  # start times are whole seconds
 
 
@@ -94,12 +93,3 @@ def is_former_host(
 def may_be_joining(record: Record | None, wall: float) -> bool:
     """Return whether a node has started so recently that its seeds may not have answered yet."""
     return record is not None and abs(wall - (record.started_at or 0)) < _JOINING_S
-
-
-def is_foreign_seed(membership: Membership, seed: Address, listed: Sequence[Entry]) -> bool:
-    """Return whether a new seed lists other nodes, but no current or former member, while members remain."""
-    if not (listed and membership.table):
-        return False
-    addresses = [seed, *(entry.address for entry in listed)]
-    own = membership.table.local_record.address
-    return not any(address == own or membership.lookup(address) for address in addresses)

@@ -75,7 +75,7 @@ class Membership:
         self._healing_since = -inf
         self._isolated_at = -inf  # when a probe last failed while this node seemed to have no network
         self.reused_addresses: set[Address] = set()  # where a node of another cluster has answered
-        self.has_new_seeds = False  # no seed is known to be in the cluster of the saved members
+        self.has_new_seeds = False  # none is a member yet, so the snapshot keeps the former seeds
         self.table = MemberTable(
             local_record,
             encode_cluster_header(settings.current.node.cluster),

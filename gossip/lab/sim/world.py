@@ -7,8 +7,8 @@ of random draws and of scheduled callbacks stays the same.
 
 import dataclasses
 from collections import Counter
-from collections.abc import Callable, Container
-from functools import lru_cache
+from collections.abc import Callable, Container, Sequence
+from functools import lru_cache, partial
 from math import inf
 from random import Random
 from typing import TypeVarTuple
@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from gossip.core import effects as fx
 from gossip.core.adversarial_node import AdversarialNode
+from gossip.core.cluster_move import check_seeds, has_new_seeds, read_table
 from gossip.core.effects import Instant, Output, SendRequest, Timer
 from gossip.core.events import Event
 from gossip.core.settings import Settings
@@ -109,6 +110,10 @@ class SimulatedWorld(Scheduler):
         """Return the current time as this node's clocks show it."""
         return sim_node.clock.read(self.now)
 
+    def resolve(self, names: Sequence[str]) -> dict[str, list[Address]]:
+        """Map each entry of a `node.join` to its addresses. A subclass may add hostnames."""
+        return {name: [Address.parse(name)] for name in names}
+
     # Starting and stopping nodes.
 
     def add_node(
@@ -150,11 +155,22 @@ class SimulatedWorld(Scheduler):
         snapshot: Snapshot | None,
         binding: Binding,
     ) -> AdversarialNode:
-        """Create a core with a random generator of its own, seeded from the world's."""
+        """Check any new seeds, and create a core with a random generator that is seeded from the world's."""
+        now = clock.read(self.now)
+        if snapshot is not None and has_new_seeds(snapshot, settings):
+            send = partial(self._request_at_once, address)
+            read = partial(map, partial(read_table, settings, now, send))
+            snapshot, _ = check_seeds(snapshot, settings, address, self.signatures, self.resolve, read)
         rng = Random(self._rng.getrandbits(64))
-        return AdversarialNode(
-            settings, address, rng, self.signatures, clock.read(self.now), snapshot, binding
-        )
+        return AdversarialNode(settings, address, rng, self.signatures, now, snapshot, binding)
+
+    def _request_at_once(self, client: Address, peer: Address, request: bytes) -> bytes:
+        """Return a peer's reply without taking time, or b"" if it is down, frozen, unreachable or lying."""
+        target = self._routes.get(peer) or self._guests.get(peer)
+        if not target or not target.alive or target.frozen_until > self.now:
+            return b""
+        reply = target.build_reply(client.host, request, target.clock.read(self.now))
+        return reply if isinstance(reply, bytes) and not self.network.is_blocked(client, peer) else b""
 
     def _start(self, sim_node: SimNode) -> None:
         """Count a node as running, notify the listeners, and schedule its start handler."""
@@ -299,8 +315,9 @@ class SimulatedWorld(Scheduler):
             case fx.ListenOnAliases(addresses):
                 self._set_aliases(sim_node, addresses)
             case fx.ResolveJoinNames():
-                names = [Address.parse(name) for name in sim_node.settings.node.join]
-                self.handle(sim_node, sim_node.node.handle_join, names)
+                found = self.resolve(sim_node.settings.node.join)
+                seeds = [seed for addresses in found.values() for seed in addresses]
+                self.handle(sim_node, partial(sim_node.node.handle_join, found=found), seeds)
 
     def _report_sent(self, data: bytes) -> None:
         """Pass outgoing bytes to the `on_send` listeners."""

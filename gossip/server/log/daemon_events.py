@@ -95,7 +95,7 @@ class OwnKeyGenerated(Event, name="own_key_made", module="store", level="warning
 
 
 class ClusterChanged(Event, name="cluster_changed", module="store", level="warning"):
-    """The new seeds in `node.join` know none of the saved members, so this node has moved to their cluster.
+    """A former seed knows the saved members and the new seeds know none, so this node has changed clusters.
 
     It has forgotten those members and generated a new key. To merge the two clusters instead, use `join`.
     """

@@ -49,7 +49,7 @@ FIELD_DOCS: Final[Mapping[str, str]] = {
     "allowance_s": "how much of `suspected_s` was the extra time that this node allowed "
     "because it was short of CPU",
     "against": "why the peer is not a member, or why its table was ignored: `cluster_mismatch`, "
-    "`address_reused`, `other_cluster`, `contradicts_certificate`, `no_own_entry`, `rejected_lines`, "
+    "`address_reused`, `contradicts_certificate`, `no_own_entry`, `rejected_lines`, "
     "`forged_word`, `table_full`, `too_many_on_ip` or `not_allowed` (`gossip.allow`)",
     "ahead_s": "how far the last timestamp was ahead of the clock",
     "address": "this node's advertised address",

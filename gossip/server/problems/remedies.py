@@ -52,7 +52,6 @@ def find_remedy(reason: str) -> str:
         "reset": "check that the port belongs to gossipd, and not to another program",
         "cluster_mismatch": "set the same node.cluster on both nodes",
         "address_reused": f"if that node belongs to this cluster, run {quote_command('join ADDRESS')}",
-        "other_cluster": "correct node.join, or restart this node to move it to that cluster",
         "not_allowed": "add that node's network to gossip.allow on this node",
         "no_own_entry": (
             "check that gossip.allow on that node includes this host, and that the port belongs to gossipd"

@@ -55,7 +55,7 @@ def test_hosts_move_to_another_cluster_one_by_one(hosts: Hosts, kind: type[Node]
     production = hosts.start("production", kind=kind)
     hosts.start("db", production.address, kind)
     wait_for_members(production, "production", "db")
-    movers = {name: hosts.start(name, staging.address, kind) for name in ("web-1", "web-2")}
+    movers = {name: hosts.start(name, staging.address) for name in ("web-1", "web-2")}
     for mover in movers.values():
         wait_for_members(mover, "staging", *movers)
     wait_for_members(staging, "staging", *movers)
@@ -90,6 +90,23 @@ def test_a_lone_new_seed_moves_neither_a_seed_nor_a_node_whose_former_seeds_are_
     first = hosts.start("first", f"{first.address},{second.address}" if is_own_seed else second.address)
     wait_for_members(first, "first", "second", "web")
     assert not first.events("cluster_changed")
+
+
+def test_hosts_keep_their_members_when_an_empty_seed_replaces_a_lost_one(hosts: Hosts) -> None:
+    lost = hosts.start("lost")
+    balancer = hosts.start("balancer", lost.address)
+    web = hosts.start("web", lost.address)
+    for node in (lost, balancer, web):
+        wait_for_members(node, "lost", "balancer", "web")
+    assert lost.stop() == 0
+    seed = hosts.start("seed")
+    wait_for_members(seed, "seed")
+
+    assert web.stop() == 0
+    web = hosts.start("web", seed.address)
+    for node in (seed, balancer, web):
+        wait_for_members(node, "seed", "balancer", "web")
+    assert not web.events("cluster_changed")
 
 
 def test_a_seed_that_joined_while_the_node_was_stopped_is_in_its_cluster(hosts: Hosts) -> None:
@@ -127,27 +144,10 @@ def test_a_node_whose_new_seed_is_down_stays_and_checks_again_at_its_next_start(
     wait_for_members(web, "production", "web")
 
 
-def test_a_seed_that_was_down_at_the_upgrade_is_not_new_when_it_returns_without_data(hosts, spawn):
-    (port,) = free_ports(1)
-    seed = f"{HOST}:{port}"
-    web = hosts.start("web", seed, PREVIOUS)
-    hosts.start("db", web.address)
-    wait_for_members(web, "web", "db")
-    assert web.stop() == 0
-    web = hosts.start("web", seed)
-    wait_for_members(web, "web", "db")
-    assert web.stop() == 0
-
-    spawn(Node, port, "--name", "seed").ask("status")
-    web = hosts.start("web", seed)
-    wait_for_members(web, "seed", "web", "db")
-    assert not web.events("cluster_changed")
-
-
 def test_a_node_finds_itself_among_its_seeds_by_a_hostname_that_maps_to_loopback(monkeypatch):
     seeds = (f"{socket.gethostname()}:5001",)
     monkeypatch.setattr(resolver, "resolve", lambda name: [Address("127.0.1.1", 5001)])
-    monkeypatch.setattr(seed_check, "_read_table", lambda *_: [])
+    monkeypatch.setattr(seed_check, "read_table", lambda *_: [])
     own = load_settings(sets=["node.listen=10.0.0.1:5001", f"node.join={seeds[0]}"])
     saved = Snapshot(Address("10.0.0.1", 5001), Identity(bytes(32), 0), (), (), (), seeds=("10.0.0.2:5001",))
     confirmed, events = seed_check.check_new_seeds(saved, own, lambda: None)
@@ -159,6 +159,6 @@ def test_a_silent_name_server_does_not_hold_up_the_start(monkeypatch):
     monkeypatch.setattr(resolver, "resolve", lambda name: answer.wait() and [])
     monkeypatch.setattr(seed_check, "_LOOKUP_TIMEOUT_S", 0)
     own = load_settings(sets=["node.join=seed.example:5001"])
-    saved = Snapshot(Address(HOST, 5001), Identity(bytes(32), 0), (), (), ())
+    saved = Snapshot(Address(HOST, 5001), Identity(bytes(32), 0), (), (), (), seeds=())
     assert seed_check.check_new_seeds(saved, own, lambda: None) == (saved, ())
     answer.set()

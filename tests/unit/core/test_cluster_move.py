@@ -3,17 +3,27 @@
 import pytest
 from msgspec.structs import replace
 
-from gossip.core.cluster_move import ListedNode, has_new_seeds, is_same_cluster, snapshot_for_move
+from gossip.core.cluster_move import (
+    ListedNode,
+    check_seeds,
+    has_new_seeds,
+    is_same_cluster,
+    read_table,
+    snapshot_for_move,
+)
 from tests.support.core.harness import (
+    ED,
     OUTSIDER,
     OWN,
     TIMED_OUT,
     A,
     B,
     C,
+    D,
     NodeHarness,
     make_settings,
     nth_address,
+    reply_of,
 )
 
 
@@ -38,6 +48,49 @@ def world() -> NodeHarness:
 )
 def test_seeds_are_new_if_none_remains_in_an_unnamed_cluster(world, node, is_new):
     assert has_new_seeds(world.node.snapshot(world.now), make_settings(node=node)) is is_new
+
+
+def test_no_seed_is_new_to_a_snapshot_of_a_release_that_stored_none(world):
+    saved = replace(world.node.snapshot(world.now), seeds=None)
+    assert not has_new_seeds(saved, make_settings(node={"join": (str(OUTSIDER),)}))
+
+
+@pytest.mark.parametrize(
+    ("former", "tables", "moves"),
+    [
+        pytest.param([[A]], {A: [A, B], OUTSIDER: [OUTSIDER, C]}, True, id="two clusters"),
+        pytest.param([[D], [A]], {A: [A], OUTSIDER: [OUTSIDER]}, True, id="one former seed is enough"),
+        pytest.param([[A]], {OUTSIDER: [OUTSIDER]}, False, id="the former seed is lost"),
+        pytest.param([[A]], {OUTSIDER: [OUTSIDER, C]}, False, id="and the new one has other members"),
+        pytest.param([[D]], {D: [D], OUTSIDER: [OUTSIDER]}, False, id="the former seed knows no member"),
+        pytest.param([[A]], {A: [A, B], OUTSIDER: [OUTSIDER, B]}, False, id="the new seed knows a member"),
+        pytest.param([], {OUTSIDER: [OUTSIDER]}, True, id="it had no seed"),
+        pytest.param([[OWN]], {OUTSIDER: [OUTSIDER]}, True, id="it was its only seed"),
+        pytest.param([[OWN], [A]], {OUTSIDER: [OUTSIDER]}, False, id="its other seed is lost"),
+        pytest.param([[OWN], "unknown name"], {OUTSIDER: [OUTSIDER]}, False, id="and so is that seed's name"),
+    ],
+)
+def test_a_node_moves_only_if_it_sees_two_clusters(world, former, tables, moves):
+    found = {f"former-{number}:5001": each for number, each in enumerate(former)}
+    saved = replace(world.node.snapshot(world.now), seeds=tuple(found))
+    found["new:5001"] = [OUTSIDER]
+    settings = make_settings(node={"join": ("new:5001",)})
+
+    def send(seed, _):
+        return reply_of(*map(world.record, tables.get(seed, ()))).data
+
+    checked, seed = check_seeds(
+        saved,
+        settings,
+        OWN,
+        ED,
+        resolve=lambda names: {name: found[name] for name in names},
+        read_tables=lambda seeds: [read_table(settings, world.now, send, each) for each in seeds],
+    )
+    assert seed == (OUTSIDER if moves else None)
+    assert checked.seeds == ("new:5001",)
+    assert (checked.identity == saved.identity) is not moves
+    assert (checked.members == saved.members) is not moves
 
 
 @pytest.mark.parametrize(
@@ -71,12 +124,11 @@ def test_a_moved_node_knows_only_its_seed_and_the_blocked_addresses(world):
     assert moved.local_record.key != world.node.local_record.key
 
 
-def test_a_reload_with_other_seeds_connects_a_node_whose_seeds_were_unconfirmed(world):
-    moved = NodeHarness(saved=world.node.snapshot(world.now), node={"join": (str(nth_address(0)),)})
-    moved.node.apply_settings(make_settings(node={"join": (str(OUTSIDER),)}), moved.now)
-    moved.node.handle_join([OUTSIDER], moved.now)
-    moved.reply(OUTSIDER, moved.entry(OUTSIDER), moved.entry(nth_address(1)))
-    assert OUTSIDER in moved.node.table
+def test_a_running_node_joins_a_new_seed_that_lists_only_strangers(world):
+    restarted = NodeHarness(saved=world.node.snapshot(world.now), node={"join": (str(OUTSIDER),)})
+    restarted.node.handle_join([OUTSIDER], restarted.now)
+    restarted.reply(OUTSIDER, restarted.entry(OUTSIDER), restarted.entry(nth_address(1)))
+    assert OUTSIDER in restarted.node.table
 
 
 @pytest.mark.parametrize(

@@ -36,6 +36,12 @@ class Site(SimulatedWorld):
         node = replace(settings.node, join=tuple(map(str, seeds)), name=name or settings.node.name)
         self.nodes[address].settings = replace(settings, node=node)
 
+    def restart_with(self, address: Address, *seeds: Address) -> None:
+        """Restart a running host with its data and these seeds."""
+        self.stop(address)
+        self.configure(address, *seeds)
+        self.restart(address, keep_snapshot=True)
+
     def end(self, address: Address, how: str) -> None:
         if how == "left":
             self.stop(address)
@@ -96,26 +102,30 @@ def test_a_member_without_data_is_not_readmitted_while_it_joins_another_cluster(
     site.assert_clusters(others, [mover, NEW])
 
 
-def test_a_member_stays_if_its_new_seed_answers_late_from_another_cluster(size):
+def test_a_member_joins_a_new_seed_that_answers_late_and_has_members(size):
     site = Site(size)
-    mover = site.hosts[-1]
-    site.stop(mover)
-    site.configure(mover, NEW)
-    site.restart(mover, keep_snapshot=True)
+    host = site.hosts[-1]
+    site.restart_with(host, NEW)
     site.add(OTHER)
     site.wait(30)
-    site.freeze(mover, 1)  # until the seed has met its own cluster
+    site.freeze(host, 1)  # until the seed has met its own member
     site.add(NEW, OTHER)
-    failures = []
-    site.observe(lambda _, event, __: failures.append(event.reason), ev.JoinFailed)
-    site.assert_clusters(site.hosts, [NEW, OTHER])
-    assert failures[-1] == "other_cluster"
-    assert str(NEW) not in site.nodes[mover].snapshot.seeds  # so the next start moves the node
-
-    sim_node = site.nodes[mover]
-    site.apply_output(sim_node, sim_node.node.connect(NEW, site.read_clock(sim_node)))
     site.assert_clusters([*site.hosts, NEW, OTHER])
-    assert sim_node.snapshot.seeds == (str(NEW),)
+    assert site.nodes[host].snapshot.seeds == (str(NEW),)
+
+
+@pytest.mark.parametrize("has_typo", [False, True], ids=["at once", "after a typo"])
+def test_a_member_moves_alone_while_its_former_seed_runs(size, has_typo):
+    site = Site(size)
+    *others, mover = site.hosts
+    site.add(NEW)
+    site.add(OTHER, NEW)
+    site.wait(5)
+    if has_typo:
+        site.restart_with(mover, Address("10.0.9.99", 5001))
+        site.wait(20)
+    site.restart_with(mover, NEW)
+    site.assert_clusters(others, [mover, NEW, OTHER])
 
 
 @each_end
@@ -165,9 +175,7 @@ def test_a_whole_cluster_restarts(size, how, with_data, order):
 def test_a_cluster_restarts_with_a_new_seed_that_starts_last(size, has_joined):
     site = Site(size)
     for host in site.hosts:
-        site.stop(host)
-        site.configure(host, NEW)
-        site.restart(host, keep_snapshot=True)
+        site.restart_with(host, NEW)
     site.wait(30)
     site.add(NEW, *site.hosts[:has_joined])
     site.assert_clusters([*site.hosts, NEW])
