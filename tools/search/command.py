@@ -1,10 +1,11 @@
 """Search for invariant violations by randomised simulation: `python -m tools.search`.
 
-Each seed is played by three searches. The attack search generates a small cluster and a sequence of steps:
+Each seed is played by four searches. The attack search generates a small cluster and a sequence of steps:
 crashes, restarts, changes, broken links and fuzzed messages (see `cluster.py`). The honest search
 generates a cluster of up to 200 nodes with accidents but no attacks (see `honest/`). The search among
-hosts reuses addresses and clones data directories (see `hosts.py`). If a run violates an invariant,
-the search shrinks it, and prints the remaining steps with a command that reproduces them.
+hosts reuses addresses and clones data directories (see `hosts.py`). The search among seeds changes
+`node.join` (see `seeds.py`). If a run violates an invariant, the search shrinks it, and prints the remaining
+steps with a command that reproduces them.
 
 With `--clusters`, each seed instead generates a random `Scenario` with faults, settings and known attacks.
 """
@@ -28,10 +29,10 @@ from gossip.lab.sim import workers
 from gossip.lab.sim.invariants import InvariantViolation
 from gossip.lab.sim.scenario import FAULTS, Clocks, Fault, Links, Scenario
 from gossip.lab.sim.simulation import reduced_gc, run_scenario
+from tools.search import hosts, seeds
 from tools.search.cluster import ATTACK_STEPS, BINDING_STEPS, STEP_HANDLERS, SearchCluster, SearchStep
 from tools.search.honest.generate import INCIDENT_NAMES, MAX_NODES, MIN_NODES, generate_plan
 from tools.search.honest.runner import HonestSearch
-from tools.search.hosts import describe_finding, play_steps, search_hosts
 from tools.search.rounds import draw_interval_s
 from tools.search.setups import apply_setup, draw_setup
 from tools.search.shrink import remove_steps
@@ -140,7 +141,7 @@ def _parse_arguments(argv: Sequence[str]) -> Namespace:
     trace = "replay an honest cluster with the events of these nodes (default: those of its first violation)"
     add("--seed", type=int, default=1, metavar="N", help="the first seed (default 1)")
     add("--seeds", type=int, default=0, metavar="N", help="how many (default: until Ctrl-C)")
-    add("--only", choices=("attacks", "honest", "hosts"), help="run only one of the searches")
+    add("--only", choices=("attacks", "honest", "hosts", "seeds"), help="run only one of the searches")
     add("--steps", type=_parse_numbers, metavar="N,N", help="only these steps of the first seed")
     add("--nodes", type=_parse_sizes, default=range(0), metavar="N-N", help="honest clusters of these sizes")
     add("--faults", type=_parse_incidents, default=(), metavar="KIND,KIND", help=faults)
@@ -172,25 +173,31 @@ def main(argv: Sequence[str]) -> int:
         lines, is_broken = honest.replay(args.seed, args.steps, args.trace)
         print_lines(lines)
         return int(is_broken)
-    if args.only == "hosts" and args.steps is not None:
-        finding = play_steps(args.seed, args.steps)
-        print_lines([describe_finding(args.seed, finding) if finding else "no promise was broken"])
+    if args.only in ("hosts", "seeds") and args.steps is not None:
+        module = hosts if args.only == "hosts" else seeds
+        finding = module.play_steps(args.seed, args.steps)
+        print_lines([module.describe_finding(args.seed, finding) if finding else "no promise was broken"])
         return int(finding is not None)
     if args.steps is not None:
         steps = [step for step in generate_steps(args.seed) if step.number in args.steps]
         found = find_violation(args.seed, steps)
         print_lines([found.text if found is not None else "no promise was broken"])
         return 0 if found is None else 1
-    searches = {"attacks": _search_seed, "honest": honest.search, "hosts": search_hosts}
+    searches = {
+        "attacks": _search_seed,
+        "honest": honest.search,
+        "hosts": hosts.search_hosts,
+        "seeds": seeds.search_seeds,
+    }
     chosen = [search for name, search in searches.items() if args.only in (None, name)]
     play = _check_cluster_and_search if args.clusters else partial(_run_searches, chosen)
-    seeds = islice(count(args.seed), args.seeds or None)
+    numbers = islice(count(args.seed), args.seeds or None)
     line = ProgressLine()
     runs = 0
     broke = 0
     try:
         with workers.create_executor(args.jobs, args.dask) as pool:
-            for problems in _map_seeds(pool, play, seeds):
+            for problems in _map_seeds(pool, play, numbers):
                 runs += 1
                 broke += bool(problems)
                 line.draw(f"{runs:,} runs, {broke} broke a promise")
