@@ -161,7 +161,7 @@ def test_a_new_member_gets_five_seconds_to_connect(monkeypatch):
     ],
 )
 def test_recovery_is_required_of_the_healthy_nodes_that_are_connected(monkeypatch, plan, observers):
-    monkeypatch.setattr(Node, "handle_join", lambda *_: Output())
+    monkeypatch.setattr(Node, "handle_join", lambda *_, found: Output())
     assert [(each.property, each.observer) for each in check_plan(plan)] == [
         ("recovery", node) for node in observers
     ]
@@ -326,7 +326,7 @@ def test_plans_are_reproducible_and_cover_all_sizes_and_faults():
 
 
 def test_a_finding_is_shrunk_and_its_command_replays_it_with_a_trace(monkeypatch, capsys):
-    monkeypatch.setattr(Node, "handle_join", lambda *_: Output())
+    monkeypatch.setattr(Node, "handle_join", lambda *_, found: Output())
     [text] = search.HonestSearch(range(3, 4), ("join",)).search(1)
     command = text.splitlines()[-1].split()
     assert command[-3:] == ["--steps", "0", "--trace"]
