@@ -31,10 +31,8 @@ from gossip.core.legacy import build_entry_rules
 from gossip.core.membership import bindings
 from gossip.core.membership.address_reuse import (
     ADDRESS_REUSED,
-    FOREIGN_SEED,
     has_unexplained_key,
     identifies_cluster,
-    is_foreign_seed,
     is_former_host,
     list_other_nodes,
     lists_this_cluster,
@@ -56,6 +54,7 @@ from gossip.core.wire.binding import UNBOUND
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.legacy_table import DecodedReply, decode_reply, parse_entry
 from gossip.core.wire.messages import (
+    ASK,
     SAME,
     describe_cluster_mismatch,
     encode_binding_report,
@@ -132,15 +131,11 @@ class MayBeJoining(Struct, frozen=True):
     """The peer has just started with a new key, and lists nobody yet. Its seeds may be in another cluster."""
 
 
-class ForeignSeed(Struct, frozen=True):
-    """A new seed, which did not answer when this node started, is in another unnamed cluster."""
-
-
 class Obsolete(Struct, frozen=True):
     """The peer got a tombstone while the request was open."""
 
 
-type UnknownAffiliation = NeedsTable | MayBeJoining | ForeignSeed
+type UnknownAffiliation = NeedsTable | MayBeJoining
 type Outcome = (
     Answered | Leaving | NotAdmitted | Contradicting | Invalid | OtherCluster | UnknownAffiliation | Obsolete
 )
@@ -220,8 +215,6 @@ class ReplyHandler:
             case MayBeJoining():
                 reply.request.repeat_at = now.mono + _JOINING_REPROBE_S
                 self._close_reply(reply, out, answered=None)
-            case ForeignSeed():
-                self._close_reply(reply, out, answered=False, against=FOREIGN_SEED)
             case Obsolete():
                 self._close_reply(reply, out, answered=True)
         self._settle_streams(peer, now)
@@ -293,9 +286,6 @@ class ReplyHandler:
         cluster = parse_cluster_name(reply.raw.data)
         if reply.raw.data and decoded.is_from_other_cluster(cluster, self._settings.current.node.cluster):
             return OtherCluster(cluster)
-        is_new_seed = reply.request.purpose is RequestPurpose.JOIN and self._membership.has_new_seeds
-        if is_new_seed and is_foreign_seed(self._membership, peer, self._list_other_nodes(reply)):
-            return ForeignSeed()
         record_line = find_first_record(reply.raw.data)
         if self._is_from_another_node(reply, record_line):
             return Invalid("no_own_entry")
@@ -309,7 +299,7 @@ class ReplyHandler:
         if peer in self._membership.tombstones.misbehaving and self._relays_forgery(reply):
             return Invalid("forged_word")
         if entry is None:
-            # A member's `#same` proves that it is alive. So does garbage, although that earns a strike.
+            # A member's `#same` proves that it is alive. So does its own garbage, which earns a strike.
             is_alive = SAME in decoded.messages or self._is_own_garbage(reply) or _names_itself(peer, decoded)
             if not is_alive or member is None:
                 return Invalid("no_own_entry")
@@ -330,17 +320,15 @@ class ReplyHandler:
         return self._check_binding(reply, record) or accepted
 
     def _is_own_garbage(self, reply: _Reply) -> bool:
-        """Return whether the reply is garbage from the node itself, and not from another program at its port.
+        """Return whether the reply is garbage that counts as a member's own, whatever its stream carries.
 
-        A web server may take the port of a member that has just refused a connection, or answer at a wrongly
-        advertised address. So a node that is no member must also have sent garbage on its stream.
+        A web server may answer at the IP of a lost host. So garbage from a member with a key is only a failed
+        probe if it answers `#ask` or follows a failure. A legacy peer can lie with nothing but garbage.
         """
-        if not reply.decoded.mostly_rejected:
+        member = self._table.get(reply.peer)
+        if member is None or not reply.decoded.mostly_rejected or member.protocol is PeerProtocol.UNCONFIRMED:
             return False
-        known = self._membership.lookup(reply.peer)
-        if isinstance(known, Member):
-            return known.protocol is not PeerProtocol.UNCONFIRMED
-        return known is None and self._streams.has_garbled(reply.peer)
+        return member.protocol is PeerProtocol.LEGACY or not reply.request.payload.startswith(ASK)
 
     def _relays_forgery(self, reply: _Reply) -> bool:
         """Return whether the reply has a forged record. This verifies every new record, which is slow."""
@@ -434,7 +422,8 @@ class ReplyHandler:
         # A probe stops reading after the record, and the replies to `#ask` and `#pull` omit members.
         if reply.raw.end is ReplyEnd.ENOUGH or (reply.request.payload and record is not None):
             return NeedsTable()
-        listed = self._list_other_nodes(reply)
+        rules = build_entry_rules(self._settings.current, reply.peer, reply.now)
+        listed = list_other_nodes(reply.peer, reply.decoded.seen, rules)
         if lists_this_cluster(membership, listed):
             return None
         if not all(entry.address in membership.restored for entry in listed):
@@ -444,10 +433,6 @@ class ReplyHandler:
         if not is_former_host(membership, reply.peer, record, reply.request.probes):
             return Invalid(ADDRESS_REUSED)
         return None
-
-    def _list_other_nodes(self, reply: _Reply) -> list[Entry]:
-        rules = build_entry_rules(self._settings.current, reply.peer, reply.now)
-        return list_other_nodes(reply.peer, reply.decoded.seen, rules)
 
     def _explain_rejection(self, reply: _Reply, *, has_entry: bool) -> str | None:
         """Return why a candidate's own record or entry was rejected, for the operator, or None."""
@@ -619,10 +604,9 @@ class ReplyHandler:
         peer = reply.peer
         request = reply.request
         merged = reply.merged
-        if request.purpose is RequestPurpose.JOIN:
+        if peer in membership.tombstones.seeds:
             sender = parse_record(find_first_record(reply.raw.data) or b"")
-            if sender is not None:
-                self._join_schedule.observe_sender(peer, sender.address)
+            self._join_schedule.observe_sender(peer, sender.address if sender else peer)
         is_newly_reused = reason == ADDRESS_REUSED and peer not in membership.reused_addresses
         if is_newly_reused:
             membership.reused_addresses.add(peer)
@@ -768,8 +752,11 @@ class ReplyHandler:
         if is_accepted or (reply.request.purpose.is_operator_requested and self._membership.allows(peer)):
             reply.merged.is_round_pull = reply.request.purpose is RequestPurpose.ROUND
             self._merger.merge_reply_lines(peer, reply.decoded, reply.merged, reply.now)
-        if self._is_own_garbage(reply):
+        is_confirmed = reply.decoded.mostly_rejected and self._streams.has_garbled(peer)
+        if self._is_own_garbage(reply) or (is_confirmed and not self._membership.has_tombstone(peer)):
             reply.merged.events += self._hearsay.strike(peer, "rejected_lines", reply.now)
+            if peer in self._table.native_peers and not is_confirmed:
+                self._membership.schedule_probe(peer, reply.now)  # another program may have its address
 
     def _observe_convergence(self, reply: _Reply) -> None:
         """Track any state change that the reply brought, and whether the peer has the latest one."""
