@@ -7,6 +7,7 @@ or `_rounds` (multiples of `gossip.interval_s`).
 """
 
 import re
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated, Any, Final, Literal, NamedTuple, get_args
 
@@ -329,8 +330,7 @@ class LiveSettings(Struct):
 OPEN_TABLES = ("tags", "checks", "services")  # the user chooses their keys; "" removes an entry
 # A failure must last for 15 s, because `follow` retries by itself, as while a server is restarting.
 _FOLLOW_DEFAULTS: dict[str, Any] = {"affects": (), "every_s": 5.0, "failures": 4}
-# Anywhere in the command, so also behind `sudo` or `timeout`, but not as an option's value.
-_NAGIOS_PLUGIN: Final = r"""(?s)(?i:exec):(?:.*[\s'"])?(?:[^\s'"=]*/)?nagios/plugins/\w"""
+_NAGIOS_PLUGIN: Final = r"(?:[^|&;]*\s)?(?:[^|&;\s=]*/)?nagios/plugins/\w[^|&;]*"
 WARNING_SUFFIX: Final = ":warning"  # a check's warning is announced as an advisory check with such a name
 
 
@@ -342,10 +342,21 @@ def resolve_checks(checks: CheckDefinitions, health: HealthSettings) -> dict[str
         defaults: dict[str, Any] = {"every_s": health.every_s, "timeout_s": health.timeout_s}
         if is_follow_check(table):
             defaults |= _FOLLOW_DEFAULTS
-        elif not table.get("sets_tags") and re.match(_NAGIOS_PLUGIN, table["run"]):
+        elif not table.get("sets_tags") and _runs_nagios_plugin(table["run"]):
             defaults["warn_exit"] = 1
         resolved[name] = CheckSettings(**defaults | table)
     return resolved
+
+
+def _runs_nagios_plugin(run: str) -> bool:
+    """Return whether an argument of an `exec:` check names a plugin, as also behind `sudo` or `timeout`.
+
+    A script with `|`, `&` or `;` does not count. In `PLUGIN | grep -q OK`, status 1 is grep's failure.
+    """
+    kind, _, command = run.partition(":")
+    if kind.lower() != "exec" or "nagios/plugins/" not in command:  # this saves splitting most commands
+        return False
+    return any(re.fullmatch(_NAGIOS_PLUGIN, word) for word in shlex.split(command))
 
 
 def resolve_health_checks(checks: CheckDefinitions, health: HealthSettings) -> dict[str, CheckSettings]:

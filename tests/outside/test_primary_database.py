@@ -87,7 +87,7 @@ def test_a_redis_primary_moves_and_outlasts_a_rolling_restart(spawn, tmp_path):
 
     def start_gossipd(ip):
         text = database_text.replace("redis-cli", f"{server.with_name('redis-cli')} -h {ip} -p {port}")
-        (tmp_path / f"{ip}.toml").write_text(text.replace("6379", str(port)))
+        (tmp_path / f"{ip}.toml").write_text(text.replace("127.0.0.1", ip).replace("6379", str(port)))
         options = ["--config", str(tmp_path / f"{ip}.toml"), "--join", balancer.address, *site.shared_options]
         options += settings(node__data_dir=tmp_path / ip, node__name=ip.replace(".", "-"))
         return spawn(AnyHostNode, gossip_port, *options, host=ip)
@@ -130,3 +130,8 @@ def test_a_redis_primary_moves_and_outlasts_a_rolling_restart(spawn, tmp_path):
         assert ask_redis(primary, port, f"REPLICAOF {IPS[0]} {port}").startswith("+OK")
         (alert,) = balancer.wait_event("people_told")
         assert "primary" in alert["text"] and client.look_up() == []
+
+        with socket.create_connection((IPS[1], port)) as connection:
+            connection.sendall(b"SHUTDOWN NOSAVE\r\n")
+            connection.recv(1)
+        assert "redis" in balancer.wait_event("people_told", 2)[1]["text"]
