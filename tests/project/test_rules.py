@@ -126,6 +126,7 @@ CORE_MAY_IMPORT = {
     "math",
     "random",
     "re",
+    "shlex",
     "struct",
     "typing",
     "unicodedata",
