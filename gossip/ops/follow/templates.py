@@ -2,7 +2,9 @@
 
 Members choose their own names and tags, so templates must be protected against injection. The output of every
 expression is checked against an allowlist of characters that end no token, line or string in common
-configuration formats. Anything else fails the rendering, unless the template applies `tojson` or `safe`.
+configuration formats, unless the template applies `tojson` or `safe`. Where a member's name or tag is at
+fault, the other characters become `_`, because one host must not freeze the file for all. Otherwise the
+template is at fault, and the rendering fails.
 
 The filters' parameters and the attributes of `UsableMembers` are visible to users' templates and must not be
 renamed.
@@ -26,6 +28,7 @@ from gossip.common.control.rows import ClusterView
 from gossip.common.usage.selector import Selector, SelectorError, parse_selector
 from gossip.common.util.paths import expand_path, read_file_mode
 from gossip.common.util.program import list_shipped_directory
+from gossip.common.util.terminal import print_note
 from gossip.common.util.text_file import TEMPLATE_MAX, UnreadableError, read_text
 from gossip.common.util.typos import find_filter_typo
 from gossip.core.text import normalize_text, printable
@@ -33,7 +36,7 @@ from gossip.core.views.selection import Policy, Query, Tier, select
 from gossip.core.wire.address import Address, parse_port
 from gossip.ops.follow import OUTPUT_MAX, FollowError
 
-_SAFE_PUNCTUATION = frozenset("_.:/+,=-[]")  # besides letters and digits; [] are for IPv6 addresses
+_UNSAFE = re.compile(r"[^\w.:/+,=\-\[\]]")  # [] are for IPv6 addresses
 _BEGIN = re.compile(r"^# gossipd: begin\r?\n", re.MULTILINE)
 _END = re.compile(r"^# gossipd: end(?:\r?\n|\Z)", re.MULTILINE)
 _TAGS_MAX = 2000  # with more, Jinja can need minutes
@@ -103,12 +106,14 @@ class Template:
         """
         self._service = service
         self._policy = Policy()  # of the view that is being rendered
+        self._unsafe_texts: set[str] = set()  # the names and tags in that view that are not safe to write
+        self._reported: set[str] = set()  # those of them that have had their warning
         self._path = list_shipped_directory("templates").get(name) or Path(expand_path(name))
         self._variables = variables
         self._environment = jinja2.Environment(
             loader=_Loader(self._path.parent),
             undefined=jinja2.StrictUndefined,
-            finalize=_require_safe,
+            finalize=self._make_safe,
             trim_blocks=True,
             lstrip_blocks=True,
             keep_trailing_newline=True,
@@ -147,6 +152,9 @@ class Template:
         if not members.everyone and (typo := next(filter(None, map(find_filter_typo, tags)), "")):
             raise TemplateError(f"no member has {printable(' and '.join(tags), 200)}: {typo}")
         self._policy = view.policy
+        texts = (text for row in view.rows for text in (row.name, *row.tags.values()))
+        self._unsafe_texts = {*filter(_UNSAFE.search, texts)}
+        self._reported &= self._unsafe_texts
         defaults: dict[str, object] = {}
         if self._service is not None:
             service = self._policy.find_service(self._service)
@@ -177,6 +185,23 @@ class Template:
     def _list_service(self, members: Iterable[TemplateMember], name: object) -> list[TemplateMember]:
         """Template filter `service`; see `list_service`."""
         return list_service(members, str(name), self._policy)
+
+    def _make_safe(self, value: object) -> object:
+        """Return an expression's value so that it cannot inject syntax, or raise ValueError."""
+        if isinstance(value, SafeText | int | float | jinja2.Undefined):  # Undefined raises its own error
+            return value
+        if not isinstance(value, str):
+            raise ValueError(f"expected a string or a number, found {type(value).__name__}; try `| tojson`")
+        if not _UNSAFE.search(value):
+            return value
+        problem = f"{printable(value, 100)!r} could inject syntax into the output"
+        culprits = {text for text in self._unsafe_texts if text.lower() in value.lower()}
+        if not culprits:
+            raise ValueError(f"{problem}; use `| tojson`, or `| safe` if no part of it comes from a member")
+        if culprits - self._reported:
+            self._reported |= culprits
+            print_note(f"warning: {problem}, so it is written with _; correct that name or tag", "warning")
+        return _UNSAFE.sub("_", value)
 
     def _locate_error(self, error: BaseException) -> TemplateError:
         """Convert an exception to a TemplateError with the template's file and line, taken from the
@@ -221,26 +246,12 @@ def _to_json(value: object) -> SafeText:
     return SafeText(json.dumps(value).replace("\x7f", "\\u007f"))
 
 
-def _require_safe(value: object) -> object:
-    """Return an expression's value unchanged, or raise ValueError if writing it could inject syntax."""
-    if isinstance(value, SafeText | int | float | jinja2.Undefined):  # Undefined raises its own error
-        return value
-    if not isinstance(value, str):
-        raise ValueError(f"expected a string or a number, found {type(value).__name__}; try `| tojson`")
-    if not all(character.isalnum() or character in _SAFE_PUNCTUATION for character in value):
-        raise ValueError(
-            f"{printable(value, 100)!r} could inject syntax into the output; use `| tojson`, or "
-            "`| safe` if no part of the value comes from a member"
-        )
-    return value
-
-
 class UsableMembers(list[TemplateMember]):
     """The members that the selection rule returns for `query`, out of `pool`.
 
     The pool is kept, so that a further filter selects afresh. `everyone` holds its members that match the
     query, whatever their health, except for former members that are neither presumed nor listed by a fallback
-    check. `monitored` also has the dead ones.
+    check. `monitored` also has those that are dead or expected back.
     """
 
     def __init__(self, pool: Sequence[TemplateMember], query: Query) -> None:

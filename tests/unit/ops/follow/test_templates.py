@@ -1,6 +1,7 @@
 """The templates of `gossipd follow`: their output, and that members cannot inject anything into it."""
 
 import json
+import re
 import shutil
 import subprocess
 from collections.abc import Callable
@@ -69,7 +70,6 @@ def render(tmp_path: Path) -> Render:
         "'%s' | format(m.tags.http)",
         "'x' | safe ~ m.tags.http",
         "['x' | tojson, m.tags.http] | join",
-        "m.tags.http | escape",
         "'x' | escape ~ m.tags.http",
     ],
 )
@@ -79,8 +79,27 @@ def test_a_tag_ends_no_line_or_word(render: Render, expression: str, value: str)
         + expression
         + " }};\n{% endfor %}\n}"
     )
-    with pytest.raises(TemplateError, match=r"t\.j2:3: .* could inject syntax into the output"):
-        render(text, member(2, http=value))
+    assert re.fullmatch(r"upstream x {\n  server [\w.:]+;\n}", render(text, member(2, http=value)))
+
+
+@pytest.mark.parametrize("expression", ["m.tags.http | escape", "[m.host, m.host] | join(' ')"])
+def test_unsafe_text_of_the_template_s_own_making_fails(render: Render, expression: str) -> None:
+    text = "{% for m in members | tagged('http') %}\n{{ " + expression + " }}\n{% endfor %}"
+    with pytest.raises(TemplateError, match=r"t\.j2:2: .* could inject syntax into the output"):
+        render(text, member(2, http='"80"'))
+
+
+def test_one_host_s_name_or_tag_does_not_freeze_the_manual_s_template(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "t.j2").write_text(sample("jinja"))
+    template = Template(str(tmp_path / "t.j2"), {})
+    odd = member(2, "web;2", role="web", http="80", zone="2nd floor")
+    other = member(3, "web-3", role="web", http="80")
+    line = "web_2 10.0.0.2:80 2nd_floor\n"
+    assert template.render(picture(odd, other), (), "") == line + "web-3 10.0.0.3:80 nowhere\n"
+    assert template.render(picture(odd), (), "") == line
+    assert re.findall(r"warning: '(.*)' could", capsys.readouterr().err) == ["web;2", "2nd floor"]
 
 
 def test_explicitly_safe_values_are_written(render: Render) -> None:
