@@ -58,6 +58,7 @@ class Suspicion(Struct):
     next_indirect_probe_at: float = inf
     failed_probes: int = 0  # since the last reply or proof of life
     has_connected: bool = True  # the member's host accepted the connection of the last failed probe
+    foreign_reply: str = ""  # the reason of the last probe that a node answered, but not as a member
     reconnected_at: float = -inf  # when a failed probe first showed that the host accepts connections again
     closed_since: float = inf  # since when every probe has been refused, or closed unanswered
     has_new_process: bool = False  # a record of a later process has arrived meanwhile

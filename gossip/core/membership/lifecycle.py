@@ -355,7 +355,8 @@ class Membership:
         novelty = tombstone.novelty_of(reason)
         tombstone.observe_failure(reason, has_connected=has_connected)
         self.changes.mark_view(tombstone.address)  # after a crash, an older schedule only retries sooner
-        return [ev.RetryFailed(tombstone.address, reason, round(delay, 3), novelty)]
+        failure = ev.RetryFailed(tombstone.address, reason, round(delay, 3), novelty)
+        return [failure, *self.presumed.observe_retry(tombstone, reason)]
 
     def _reject_candidate(
         self, address: Address, reason: str, probes: Sequence[PendingProbe], now: Instant

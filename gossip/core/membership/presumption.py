@@ -20,6 +20,7 @@ from gossip.core.membership.table import MemberTable
 from gossip.core.membership.tombstones import Tombstones
 from gossip.core.peers import Member, Tombstone
 from gossip.core.wire.address import Address
+from gossip.core.wire.reply import is_foreign_reply
 
 # How discovery treats a presumed host: like a healthy one, or only as a last resort.
 type Presumption = Literal["healthy", "unsure"]
@@ -57,6 +58,8 @@ class PresumedHosts:
         """
         if self._has_neighbour_elsewhere(tombstone) or not self._is_latest(tombstone):
             return []
+        if self._is_disproved(tombstone, tombstone.reason):
+            return []
         has_peers = any(self._iter_other_hosts(tombstone))
         if has_peers and count_failing() < 2:  # a node need not have streams
             return []
@@ -65,6 +68,11 @@ class PresumedHosts:
         events = self._set_presumption("healthy" if has_peers else "unsure")
         tombstone.is_presumed = True
         return events
+
+    def observe_retry(self, tombstone: Tombstone, reason: str) -> list[Event]:
+        """Believe the death of a presumed host, if a retry that has failed for `reason` proves it."""
+        is_over = tombstone.is_presumed and self._is_disproved(tombstone, reason)
+        return [self._end(tombstone)] if is_over else []
 
     def choose_network_probe(self, tombstone: Tombstone, suspects: Container[Address]) -> Address | None:
         """Return a member on another host to probe, if a host is presumed although streams are open.
@@ -89,11 +97,22 @@ class PresumedHosts:
         if now < self._in_touch_since + _SETTLING_S:
             return self._set_presumption("unsure")
         self._latest = None
-        hosts = self._list_hosts()
-        for tombstone in hosts:
-            tombstone.is_presumed = False
-            self._table.changes.mark(tombstone.address)
-        return [MemberPresumed(tombstone.address, "dead") for tombstone in hosts]
+        return [self._end(tombstone) for tombstone in self._list_hosts()]
+
+    def _end(self, tombstone: Tombstone) -> Event:
+        tombstone.is_presumed = False
+        self._table.changes.mark(tombstone.address)
+        return MemberPresumed(tombstone.address, "dead")
+
+    def _is_disproved(self, lost: Tombstone, reason: str) -> bool:
+        """Return whether this node's own IP refuses a host's port, or a node answers there where none did.
+
+        A refusal from another IP may be a firewall's. And if this node has a wrong secret, all its peers
+        answer like strangers, but they already did when they died.
+        """
+        if reason == "refused":
+            return lost.address.host == self._table.local_record.address.host
+        return is_foreign_reply(reason) and not is_foreign_reply(lost.reason)
 
     def _is_latest(self, tombstone: Tombstone) -> bool:
         """Return whether a tombstone may become `_latest`.

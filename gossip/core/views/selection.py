@@ -48,6 +48,10 @@ class Tier(IntEnum):
     EXCLUDED = 6  # starting, unconfirmed, dead, banned or long gone; returned only as `_rank` says
 
 
+# A host that is presumed healthy is listed beside the best live ones, and so never displaces them.
+_PRESUMED_RANK: Final = Tier.DEGRADED + 0.25
+
+
 class Service(NamedTuple):
     """A named query, from `[services.NAME]`. `tags` is as in `Query`.
 
@@ -218,18 +222,15 @@ def build_query(tags: Mapping[str, str], port_tag: str | None = None) -> Query:
 
 def select[MemberT: Selectable](members: Iterable[MemberT], query: Query, policy: Policy) -> list[MemberT]:
     """Return the members that discovery lists for `query`, in the given order. `members` may be any rows."""
-    tiers: dict[float, list[MemberT]] = {}
-    for member in members:
-        if query.matches(member.tags):
-            tiers.setdefault(_rank(member, query, policy), []).append(member)
-    best = min(tiers, default=Tier.EXCLUDED)
+    ranked = [(_rank(member, query, policy), member) for member in members if query.matches(member.tags)]
+    best = min((rank for rank, _ in ranked), default=Tier.EXCLUDED)
     if policy.fail_open is True:
         is_listed = best < Tier.DRAINED
     elif policy.fail_open == "unsure":
         is_listed = best < Tier.UNHEALTHY
     else:
         is_listed = best == Tier.HEALTHY
-    return tiers[best] if is_listed else []
+    return [member for rank, member in ranked if rank in (best, _PRESUMED_RANK)] if is_listed else []
 
 
 def _rank(member: Selectable, query: Query, policy: Policy) -> float:
@@ -241,7 +242,7 @@ def _rank(member: Selectable, query: Query, policy: Policy) -> float:
     availability = member.availability
     if availability.base is Tier.DEPARTED and (policy.keep_ill or not _is_failing(member, query)):
         if availability.is_presumed_healthy and policy.fail_open:
-            return Tier.HEALTHY
+            return _PRESUMED_RANK
         return (Tier.DEGRADED + Tier.UNHEALTHY) / 2
     tier = find_tier(member, query, policy)
     if availability.is_restart and tier is Tier.EXCLUDED:

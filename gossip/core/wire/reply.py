@@ -51,6 +51,12 @@ class RequestFailure(NamedTuple):
         return not self.is_connect_timeout and self.reason not in _REJECTIONS
 
 
+def is_foreign_reply(reason: str) -> bool:
+    """Return whether a request failed because a node of another cluster or with other credentials replied."""
+    is_cut_short = reason in ("tls_no_answer", "tls_handshake")  # as by a dying process, or by a proxy
+    return reason.startswith(("cluster_mismatch", "address_reused", "tls_")) and not is_cut_short
+
+
 class ReplyReader:
     """Collect the chunks of a reply, and detect its end.
 

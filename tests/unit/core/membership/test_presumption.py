@@ -4,6 +4,7 @@ import pytest
 
 from gossip.common.config.loader import load_settings
 from gossip.core.fallback_events import MemberPresumed
+from gossip.core.views.models import MemberView
 from gossip.core.views.selection import Policy, Query, select
 from gossip.core.wire.address import Address
 from gossip.lab.sim.network import isolate
@@ -113,9 +114,9 @@ def test_the_list_survives_a_restart_behind_the_firewall(cut_off_for_s):
     assert site.watch(30) == {frozenset(site.servers)}
 
 
-def add_program(site):
+def add_program(site, *sets):
     local = Address(BALANCER.host, 6001)
-    site.add_node(load_settings(sets=[f"node.listen={local}", f"node.join={BALANCER}"]), local)
+    site.add_node(load_settings(sets=[f"node.listen={local}", f"node.join={BALANCER}", *sets]), local)
     site.run_for(10)
     return local
 
@@ -150,3 +151,71 @@ def test_a_crash_of_a_program_on_the_same_host_does_not_end_the_last_list():
     site.run_for(8)
     site.restart(local, keep_snapshot=False)
     assert site.watch(20) == {frozenset(site.servers)}
+
+
+@pytest.mark.parametrize("is_hung_first", [False, True])
+def test_a_program_whose_port_this_host_refuses_is_not_presumed(is_hung_first):
+    site = Site(0)
+    local = add_program(site, "tags.role=web")
+    if is_hung_first:
+        site.freeze(local, 1000)
+        site.run_for(60)
+        assert (len(site.nodes[BALANCER].node.table), site.listed()) == (0, {local})
+    site.kill(local)
+    site.run_for(120 if is_hung_first else 5)
+    assert site.listed() == set()
+
+
+def fail_request(site, server, reason):
+    balancer = site.nodes[BALANCER]
+    return balancer.node.membership.handle_probe_failure(server, reason, site.read_clock(balancer))
+
+
+@pytest.mark.parametrize("has_restarted", [False, True])
+@pytest.mark.parametrize(
+    "reason", ["cluster_mismatch", "address_reused", "tls_other_secret", "tls_required", "tls_plain_peer"]
+)
+def test_a_node_that_answers_where_none_did_ends_that_presumption_alone(reason, has_restarted):
+    site = Site(3)
+    site.cut_off_balancer()
+    site.run_for(30)
+    if has_restarted:
+        site.stop(BALANCER)
+        site.restart(BALANCER, keep_snapshot=True)
+    taken, *others = site.servers
+    assert MemberPresumed(taken, "dead") in fail_request(site, taken, reason)
+    assert site.watch(5) == {frozenset(others)}
+    site.kill(BALANCER)
+    site.restart(BALANCER, keep_snapshot=True)
+    assert site.listed() == {*others}
+
+
+@pytest.mark.parametrize("reason", ["refused", "reset", "eperm", "no_own_entry", "tls_no_answer"])
+def test_what_a_firewall_or_a_proxy_may_cause_ends_no_presumption(reason):
+    site = Site(1)
+    site.cut_off_balancer()
+    site.run_for(30)
+    fail_request(site, *site.servers, reason)
+    assert site.listed() == site.servers
+
+
+def test_a_node_with_a_wrong_secret_keeps_its_list_even_if_its_last_probe_times_out():
+    site = Site(1)
+    (server,) = site.servers
+    site.cut_off_balancer()
+    fail_request(site, server, "tls_other_secret")
+    site.run_for(30)
+    assert len(site.nodes[BALANCER].node.table) == 0
+    for reason in ("tls_other_secret", "refused", "tls_other_secret"):  # the server restarts meanwhile
+        fail_request(site, server, reason)
+    assert site.listed() == site.servers
+
+
+@pytest.mark.parametrize("condition", [{}, {"unreachable_s": 9.0}, {"flapping_s": 9.0}])
+@pytest.mark.parametrize("fail_open", ["unsure", True])
+def test_a_presumed_host_never_displaces_a_live_one(condition, fail_open):
+    losing = MemberView("10.0.0.2:5001", status="dead", presumed="healthy")
+    lost = MemberView("10.0.0.2:5001", status="dead", presumed="unsure")
+    live = MemberView("10.0.0.3:5001", usable=not condition, **condition)
+    assert select([losing, live], Query(), Policy(fail_open=fail_open)) == [losing, live]
+    assert select([lost, live], Query(), Policy(fail_open=fail_open)) == [live]
