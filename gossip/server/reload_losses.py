@@ -26,7 +26,8 @@ def describe_losses(hosts: Sequence[MemberView], settings: Settings) -> Iterator
             "unless this is intended, add their networks"
         )
     for name, table in settings.services.items():
-        dependent = [view for view in in_use if view.fallback and name in view.fallback]
+        listed = (view for view in in_use if view.fallback and name in view.fallback)
+        dependent = [view for view in listed if view.unreachable_s is None]  # the default check keeps those
         if dependent and not table.get("fallback_check"):
             yield (
                 f"services.{name}.fallback_check: only this check kept {_list_hosts(dependent)} in service; "

@@ -4,6 +4,9 @@ The loss of a node says little about its host's application: gossipd alone may h
 block only its port. For a service with `fallback_check`, this node then asks the application itself. Envoy
 does likewise for a host that is absent from its discovery service.
 
+Any other service with a port has a default check: a TCP connection, for unreachable members only. Their peers
+vouch for them, so only the path is in doubt. A dead host's open port proves too little: it may be frozen.
+
 `features/checks/fallback.py` runs the checks, and stores their results here. A result becomes part of a
 host's view only if the host still qualifies when the view is built. So a ban or a drain takes effect at once,
 and a suspect whose check passes is listed in the very view that first shows it as dead.
@@ -45,10 +48,11 @@ class FallbackFailure(Struct, frozen=True):
 
 
 class FallbackResults:
-    """The passing targets of each host. The checker sets `services` to those that have a fallback check."""
+    """The passing targets of each host. The checker sets `services`, and names those with the default."""
 
     def __init__(self, membership: Membership) -> None:
         self.services: Iterable[Service] = ()
+        self.by_default: Set[str] = frozenset()
         self._membership = membership
         self._passing: dict[Address, Set[Target]] = {}  # has every host that is being checked
         self._failed: dict[Address, Mapping[str, FailedFallback]] = {}
@@ -67,8 +71,11 @@ class FallbackResults:
         if health is not None and health.drained is not None:
             return []
         binding = find_certified(peer)
+        may_be_unreachable = isinstance(peer, Member) and peer.suspicion.recheck is not None
         targets = []
         for service in self.services:
+            if service.name in self.by_default and not may_be_unreachable:
+                continue
             if not service.accepts_certified(binding.tags if binding else {}):
                 continue
             for tag in service.port_tags:
@@ -136,7 +143,9 @@ class FallbackResults:
             return view
         listed: dict[str, list[str]] = {}
         for target in self.list_targets(peer.address):
-            if target in passing:
+            # A flapping member has a recheck after each return, although nothing is wrong with the path.
+            is_sufficient = target.service not in self.by_default or peer.state is MemberState.UNREACHABLE
+            if target in passing and is_sufficient:
                 listed.setdefault(target.service, []).append(target.port_tag)
         if not listed:
             return view
