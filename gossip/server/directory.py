@@ -41,6 +41,7 @@ class Index(Enum):
     HOSTS = auto()
     SERVICE = auto()
     FORMER = auto()  # by service: the former members whose instances are no longer reported
+    EXPECTED = auto()  # only "": the members that left and are expected back, which /sd keeps
     NAME = auto()
     ADDRESS = auto()  # by `Address.label`
 
@@ -48,6 +49,7 @@ class Index(Enum):
 type Topic = tuple[Index | str, str]  # an index or a tag's name, and a value; both in lower case
 ALL_HOSTS: Final = (Index.HOSTS, "")
 ALL_SERVICES: Final = (Index.SERVICE, "")
+EXPECTED_HOSTS: Final = (Index.EXPECTED, "")
 
 
 class _Group(Struct):
@@ -77,7 +79,7 @@ class Directory:
         self._timer_ids = count()
         self._entries: dict[HostId, MemberView] = {}
         self.revision = 0
-        self._answers: dict[Hashable, tuple[int, int, Any]] = {}  # revision, size, answer; the idlest first
+        self._answers: dict[Hashable, tuple[object, int, Any]] = {}  # revision, size, answer; idlest first
         self._answer_bytes = 0
         self.settings = settings.current
         self._reindex()
@@ -135,7 +137,7 @@ class Directory:
         return self._find(topic).state_revision if with_state else self._find(topic).revision
 
     def remember[Answer](
-        self, key: Hashable, revision: int, build: Callable[[], Answer], measure: Callable[[Answer], int]
+        self, key: Hashable, revision: object, build: Callable[[], Answer], measure: Callable[[Answer], int]
     ) -> Answer:
         """Return the answer `key`, calling `build` unless it is kept for `revision`.
 
@@ -238,16 +240,17 @@ class Directory:
         if view is None or view.state is None:
             return set()
         is_known = is_in_catalog(view)
-        topics: set[Topic] = set()
+        topics: set[Topic] = {EXPECTED_HOSTS} if view.expected_back else set()
         if is_known:
             topics.update((tag.lower(), value.lower()) for tag, value in view.tags.items())
         if is_known or is_discoverable(view):
             name = (view.name or "").lower()
             topics.update([ALL_HOSTS, (Index.NAME, name), (Index.ADDRESS, view.entry.address.label)])
+        is_counted = is_known or (view.is_banned and not view.successor and not view.displaced)
         for query, service in self._services:
             if not query.matches(view.tags):
                 continue
-            if any(is_known or each.is_fallback for each in list_instances(service, [view])):
+            if any(is_counted or each.is_fallback for each in list_instances(service, [view])):
                 topics.update([ALL_SERVICES, (Index.SERVICE, service.name)])
             elif _has_had_instance(view, service):
                 topics.add((Index.FORMER, service.name))

@@ -155,8 +155,9 @@ def _describe_health(service: Service, instance: Instance[MemberView]) -> tuple[
         return _name_node_condition(view), "only its fallback check keeps it in service"
     if view.tombstone_status == "left" and instance.tier is Tier.EXCLUDED:  # another instance passes
         return "left", ""
-    if view.tombstone_status == "dead":
-        return "dead", member_text.describe_tombstone(view).note
+    if view.status == "dead" or view.is_banned:
+        word = "blacklisted" if view.status == "misbehaving" else view.status
+        return word, member_text.describe_tombstone(view).note
     query = Query(service.tags, (instance.port_tag,))
     match instance.tier:
         case Tier.HEALTHY:

@@ -139,6 +139,11 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
         return self.distrusted_s is not None or self.strikes > 0 or self.contradicts
 
     @property
+    def is_banned(self) -> bool:
+        """Whether the node is blacklisted for misbehaving, or blocked."""
+        return self.status in ("misbehaving", "blocked")
+
+    @property
     def abandoned_services(self) -> list[str]:
         """The services whose fallback check was given up for this former member."""
         return [name for name, state in (self.fallback_failed or {}).items() if state == "abandoned"]
@@ -319,7 +324,7 @@ def build_prometheus_labels(
     address: str, name: str, state: int | None, status: str, tags: Mapping[str, str], health: str
 ) -> dict[str, str]:
     """Return a member's `__meta_gossipd_*` labels, for `/sd` and templates."""
-    if status == "dead" and health == "healthy":
+    if status in ("dead", "left") and health == "healthy":
         health = "unknown"
     found = {
         "__meta_gossipd_address": address,

@@ -349,6 +349,8 @@ class Condition(CheckReport[Check], Protocol):
     @property
     def fallback(self) -> Fallback | UnsetType: ...
     @property
+    def expected_back(self) -> bool | UnsetType: ...
+    @property
     def restarted(self) -> bool | UnsetType: ...
     @property
     def presumed(self) -> str | UnsetType: ...
@@ -362,11 +364,11 @@ def is_present(view: Condition) -> bool:
 
 
 def is_monitored(view: Condition) -> bool:
-    """Return whether Prometheus should scrape a host. Without the dead ones, `up == 0` could never fire."""
+    """Return whether Prometheus should scrape a host. Without the lost ones, `up == 0` could never fire."""
     if view.status == "dead":
         may_be_retired = view.unconfirmed and not view.presumed
         return not (view.displaced or may_be_retired)
-    return view.status in ("ok", "suspect")
+    return view.status in ("ok", "suspect") or (bool(view.expected_back) and not view.displaced)
 
 
 def is_in_catalog(view: Condition) -> bool:

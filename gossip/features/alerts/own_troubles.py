@@ -249,7 +249,7 @@ class TroubleFinder:
         current, former = self._read_service_hosts(service.name)
         if not any(view.drained is not None for view in (*current, *former)):
             return False
-        if any(view.drained is None for view in current):
+        if any(view.drained is None and not view.is_banned for view in current):
             return False
         return {view.host_id for view in former}.isdisjoint(view.host_id for view in self._node.absent())
 

@@ -31,7 +31,7 @@ class Catalog:
     def __init__(self, directory: Directory, topic: Topic) -> None:
         def list_hosts(wanted: Topic) -> list[MemberView]:
             # Clients identify a node by its address, which for a displaced host is another's.
-            return [view for view in directory.list_hosts(wanted) if not view.displaced]
+            return [view for view in directory.list_hosts(wanted) if not (view.displaced or view.is_banned)]
 
         services = directory.settings.services
         self._policy = directory.policy

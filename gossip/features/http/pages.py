@@ -26,7 +26,7 @@ from gossip.core.views.services import list_instances
 from gossip.core.wire.address import Address
 from gossip.server.api import RunningNode
 from gossip.server.commands import as_json, overview
-from gossip.server.directory import ALL_HOSTS, Index, Topic
+from gossip.server.directory import ALL_HOSTS, EXPECTED_HOSTS, Index, Topic
 from gossip.server.problems.readiness import Readiness
 
 CATALOG_PREFIX = "/v1/"
@@ -185,9 +185,10 @@ class HttpEndpoints:
         topic = (Index.SERVICE, service.name) if service else _find_topic(wanted)
 
         def build() -> bytes:
-            return _encode_targets(directory.list_hosts(topic), service or Service(""), wanted)
+            hosts = directory.list_hosts(topic) + directory.list_hosts(EXPECTED_HOSTS)
+            return _encode_targets(hosts, service or Service(""), wanted)
 
-        revision = directory.revision_of(topic, with_state=True)
+        revision = directory.revision_of(topic, with_state=True), directory.revision_of(EXPECTED_HOSTS)
         body = directory.remember(("/sd", query), revision, build, lambda body: len(body) + len(query))
         return HttpResponse("200 OK", body, "application/json")
 

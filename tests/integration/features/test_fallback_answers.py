@@ -1,19 +1,23 @@
 """What every consumer lists while a simulated cluster fails, given the results of fallback checks."""
 
 import json
+import re
 
 import dns.rcode
 import msgspec
 import pytest
 
 from gossip.common.control.members import members_from_view
+from gossip.core.states import Evidence
 from gossip.core.views.selection import DEPARTED_S
 from gossip.core.wire.address import Address
+from gossip.features.web.cluster_feed import build_service_rows
 from gossip.lab.sim.network import block_between, isolate
 from gossip.lab.sim.world import SimulatedWorld
 from gossip.ops.deploy.roll_plan import find_blocker, read_members
 from gossip.ops.follow.templates import Template
 from gossip.server.commands.registry import run_command
+from gossip.server.problems.cluster_state import read_alerting_state
 from gossip.server.problems.listing import list_drain_warnings, read_problems
 from tests.integration.features.test_services import (
     ask_everyone,
@@ -24,6 +28,7 @@ from tests.integration.features.test_services import (
     read_srv,
 )
 from tests.integration.server.test_directory import OWN, Outputs, act, make_settings
+from tests.support.doc_samples import prometheus_samples
 from tests.support.rows import decode_view
 
 ONE, TWO = Address("10.1.0.1", 5001), Address("10.1.0.2", 5001)
@@ -128,6 +133,9 @@ def test_a_node_that_has_lost_all_its_peers_keeps_every_list_without_a_check():
     assert "fallback_check" not in site.show()[-1]
     instances = json.loads(site.ask_catalog("health/service/shop").replace(b",,", b",").replace(b",}", b"}"))
     assert {check["Status"] for each in instances for check in each["Checks"]} == {"warning"}
+    (job,) = prometheus_samples("Scraping a service through the catalog")
+    (kept,) = re.findall(r"regex: (.*)", job)
+    assert [*filter(re.compile(kept).fullmatch, ["passing", "warning", "critical"])] == ["passing", "warning"]
 
 
 def test_a_failing_check_overrules_the_last_list():
@@ -141,7 +149,8 @@ def test_a_failing_check_overrules_the_last_list():
     assert len(site.ask_dns("_redis._tcp.web.role")[1]) == 4, "an SRV and an A record for each host"
 
 
-def test_monitoring_keeps_a_dead_host_until_it_is_retired():
+@pytest.mark.parametrize("end", [SimulatedWorld.kill, SimulatedWorld.stop])
+def test_monitoring_keeps_a_lost_host_until_it_is_retired(end):
     def read_targets():
         rendered = Template("prometheus", {"port_tag": "http"}).render(
             decode_view(site.view), ["role=web"], ""
@@ -150,11 +159,72 @@ def test_monitoring_keeps_a_dead_host_until_it_is_retired():
         return [each["labels"]["__meta_gossipd_health"] for each in json.loads(rendered)]
 
     site = Site()
-    site.world.kill(ONE)
+    end(site.world, TWO)
     site.world.run_until(60)
-    assert read_targets() == ["unknown", "healthy"]
-    act(site.world, OWN, "retire", ONE)
+    assert read_targets() == ["healthy", "unknown"]
+    act(site.world, OWN, "retire", TWO)
     assert read_targets() == ["healthy"]
+
+
+@pytest.mark.parametrize(
+    "query", ["port_tag=http", "role=web&port_tag=http", "service=shop", "service=other"]
+)
+def test_monitoring_keeps_a_host_that_is_expected_back(query):
+    def read_targets():
+        return read_servers(" ".join(each["targets"][0] for each in ask(query)))
+
+    def ask(query):
+        return json.loads(site.pages.respond("GET", "/sd", query, "").body)
+
+    site = Site()
+    site.world.stop(ONE)
+    site.world.run_until(60)
+    assert read_targets() == ["10.1.0.1:80", "10.1.0.2:80"]
+    assert ask("role=db") == []
+    assert b"10.1.0.1" not in site.ask_catalog("health/state/any")
+    site.world.stop(OWN)
+    site.world.restart(OWN, keep_snapshot=True)
+    site.observe()
+    site.world.run_until(80)
+    assert read_targets() == ["10.1.0.1:80", "10.1.0.2:80"]
+    act(site.world, OWN, "retire", ONE)
+    assert read_targets() == ["10.1.0.2:80"]
+
+
+def test_monitoring_drops_a_host_that_left_once_another_has_its_address():
+    site = Site()
+    site.world.stop(ONE)
+    site.world.run_until(60)
+    site.add(ONE, "new", "db")
+    site.world.run_until(80)
+    assert read_sd(site, "role=web&port_tag=http") == ["10.1.0.2:80"]
+
+
+def blacklist(world, address):
+    actor = world.nodes[OWN]
+    actor.node.membership.change_state(address, Evidence.STRIKES, world.read_clock(actor))
+
+
+@pytest.mark.parametrize(
+    ("ban", "why"),
+    [
+        (blacklist, "blacklisted: misbehaving (sent false information)"),
+        (lambda world, address: act(world, OWN, "block", address), "blocked: by an operator"),
+    ],
+)
+def test_a_banned_instance_is_counted_and_explained_but_given_to_no_client(ban, why):
+    site = Site("health.fail_open=true", "health.keep_ill=true")
+    ban(site.world, ONE)
+    assert site.show()[:2] == [
+        "shop (role=web at port http): 1 of 2 healthy",
+        f"one 10.1.0.1:80 left out {why}",
+    ]
+    shown = build_service_rows(read_alerting_state(site, 0.0))[1].report.instances[0]
+    assert (shown.name, shown.is_listed, f"{shown.health}: {shown.reason}") == ("one", False, why)
+    assert site.read_listed() == "2"
+    assert read_sd(site, "service=shop") == ["10.1.0.2:80"]
+    for path in ("catalog/service/shop", "health/service/shop", "health/state/any", "catalog/nodes"):
+        assert b"10.1.0.1" not in site.ask_catalog(path)
 
 
 def test_a_node_in_a_crash_loop_stays_listed():
@@ -331,7 +401,7 @@ def test_the_hosts_of_a_service_without_instances_are_named():
     assert "services.shop.fallback_check" in advice
     assert (read_problem().detail, read_problem().remedy) == ("one and two have left", advice)
     act(site.world, OWN, "block", TWO)
-    assert read_problem().detail == "one has left; two has been blocked"
+    assert site.show()[1] == "two 10.1.0.2:80 left out blocked: by an operator"
     for host in (ONE, TWO):
         act(site.world, OWN, "retire", host)
     assert read_problem().detail == "no member matches role=web at port http"

@@ -110,6 +110,15 @@ def test_a_drained_service_is_silent_even_while_its_hosts_are_off(site, end, hea
     assert site.after(20) == [EMPTY]
 
 
+def test_a_blocked_host_does_not_end_the_silence_of_a_drained_service(site):
+    web, blocked = site.start_web("web"), site.start_web("blocked")
+    site.after(1)
+    site.lb.daemon.block(blocked.address)
+    web.daemon.drain("")
+    site.wait_for("web", "drained")
+    assert site.after(200) == []
+
+
 def test_no_problem_of_a_service_ends_before_it_has_a_healthy_instance(site):
     web = site.start_web()
     site.problems = [own_problems.describe_broken_fallback("shop", "tcp://{address}", "refused")]
