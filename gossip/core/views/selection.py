@@ -48,6 +48,10 @@ class Tier(IntEnum):
     EXCLUDED = 6  # starting, unconfirmed, dead, banned or long gone; returned only as `_rank` says
 
 
+# A host that is presumed healthy is listed beside the best live ones, and so never displaces them.
+_PRESUMED_RANK: Final = Tier.DEGRADED + 0.25
+
+
 class Service(NamedTuple):
     """A named query, from `[services.NAME]`. `tags` is as in `Query`.
 
@@ -218,18 +222,15 @@ def build_query(tags: Mapping[str, str], port_tag: str | None = None) -> Query:
 
 def select[MemberT: Selectable](members: Iterable[MemberT], query: Query, policy: Policy) -> list[MemberT]:
     """Return the members that discovery lists for `query`, in the given order. `members` may be any rows."""
-    tiers: dict[float, list[MemberT]] = {}
-    for member in members:
-        if query.matches(member.tags):
-            tiers.setdefault(_rank(member, query, policy), []).append(member)
-    best = min(tiers, default=Tier.EXCLUDED)
+    ranked = [(_rank(member, query, policy), member) for member in members if query.matches(member.tags)]
+    best = min((rank for rank, _ in ranked), default=Tier.EXCLUDED)
     if policy.fail_open is True:
         is_listed = best < Tier.DRAINED
     elif policy.fail_open == "unsure":
         is_listed = best < Tier.UNHEALTHY
     else:
         is_listed = best == Tier.HEALTHY
-    return tiers[best] if is_listed else []
+    return [member for rank, member in ranked if rank in (best, _PRESUMED_RANK)] if is_listed else []
 
 
 def _rank(member: Selectable, query: Query, policy: Policy) -> float:
@@ -241,7 +242,7 @@ def _rank(member: Selectable, query: Query, policy: Policy) -> float:
     availability = member.availability
     if availability.base is Tier.DEPARTED and (policy.keep_ill or not _is_failing(member, query)):
         if availability.is_presumed_healthy and policy.fail_open:
-            return Tier.HEALTHY
+            return _PRESUMED_RANK
         return (Tier.DEGRADED + Tier.UNHEALTHY) / 2
     tier = find_tier(member, query, policy)
     if availability.is_restart and tier is Tier.EXCLUDED:
@@ -348,6 +349,8 @@ class Condition(CheckReport[Check], Protocol):
     @property
     def fallback(self) -> Fallback | UnsetType: ...
     @property
+    def expected_back(self) -> bool | UnsetType: ...
+    @property
     def restarted(self) -> bool | UnsetType: ...
     @property
     def presumed(self) -> str | UnsetType: ...
@@ -361,11 +364,11 @@ def is_present(view: Condition) -> bool:
 
 
 def is_monitored(view: Condition) -> bool:
-    """Return whether Prometheus should scrape a host. Without the dead ones, `up == 0` could never fire."""
+    """Return whether Prometheus should scrape a host. Without the lost ones, `up == 0` could never fire."""
     if view.status == "dead":
         may_be_retired = view.unconfirmed and not view.presumed
         return not (view.displaced or may_be_retired)
-    return view.status in ("ok", "suspect")
+    return view.status in ("ok", "suspect") or (bool(view.expected_back) and not view.displaced)
 
 
 def is_in_catalog(view: Condition) -> bool:
