@@ -21,7 +21,10 @@ class MemberPresumed(Event, name="member_presumed", module="membership"):
 class FallbackListed(
     Event, name="fallback_listed", module="membership", level="warning", repeats=("named_service", "endpoint")
 ):
-    """Gossip cannot vouch for a host. Its instance is listed only because it passes the `fallback_check`."""
+    """Gossip cannot vouch for a host. Its instance is listed only because it passes the `fallback_check`.
+
+    Without that setting, the check is a TCP connection, and lists only unreachable members.
+    """
 
     member: Address
     named_service: str

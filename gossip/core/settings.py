@@ -330,7 +330,7 @@ class LiveSettings(Struct):
 OPEN_TABLES = ("tags", "checks", "services")  # the user chooses their keys; "" removes an entry
 # A failure must last for 15 s, because `follow` retries by itself, as while a server is restarting.
 _FOLLOW_DEFAULTS: dict[str, Any] = {"affects": (), "every_s": 5.0, "failures": 4}
-_NAGIOS_PLUGIN: Final = r"(?:[^|&;]*\s)?(?:[^|&;\s=]*/)?nagios/plugins/\w[^|&;]*"
+_NAGIOS_PLUGIN: Final = r"(?:[^|&;\n]* )?(?:[^|&;\s=]*/)?nagios/plugins/\w[^|&;\n]*"
 WARNING_SUFFIX: Final = ":warning"  # a check's warning is announced as an advisory check with such a name
 
 
@@ -351,12 +351,12 @@ def resolve_checks(checks: CheckDefinitions, health: HealthSettings) -> dict[str
 def _runs_nagios_plugin(run: str) -> bool:
     """Return whether an argument of an `exec:` check names a plugin, as also behind `sudo` or `timeout`.
 
-    A script with `|`, `&` or `;` does not count. In `PLUGIN | grep -q OK`, status 1 is grep's failure.
+    A script of several commands does not count. In `PLUGIN | grep -q OK`, status 1 is grep's failure.
     """
     kind, _, command = run.partition(":")
     if kind.lower() != "exec" or "nagios/plugins/" not in command:  # this saves splitting most commands
         return False
-    return any(re.fullmatch(_NAGIOS_PLUGIN, word) for word in shlex.split(command))
+    return any(re.fullmatch(_NAGIOS_PLUGIN, word.strip()) for word in shlex.split(command))
 
 
 def resolve_health_checks(checks: CheckDefinitions, health: HealthSettings) -> dict[str, CheckSettings]:

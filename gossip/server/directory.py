@@ -125,10 +125,11 @@ class Directory:
         topic = (Index.SERVICE, service.name)
         if not self.revision_of(topic):
             return report_empty_service(service, self.list_hosts((Index.FORMER, service.name)))
+        is_declared = bool(self.settings.services.get(service.name, {}).get("fallback_check"))
         return self.remember(
-            service,
+            (service, is_declared),
             self.revision_of(topic),
-            lambda: report_service(service, self.list_hosts(topic), self.policy),
+            lambda: report_service(service, self.list_hosts(topic), self.policy, declares_check=is_declared),
             lambda report: _ROW_BYTES * len(report.instances),
         )
 

@@ -447,7 +447,10 @@ def format_member_report(
 def _describe_fallback(view: MemberView) -> Iterator[str]:
     if view.fallback:
         services = join_with_and([*view.fallback])
-        yield f"It still gets traffic for {services}, because it passes the fallback check."
+        cause = (
+            "it passes the fallback check" if view.unreachable_s is None else "only gossip cannot reach it"
+        )
+        yield f"It still gets traffic for {services}, because {cause}."
     elif view.presumed:
         yield "This node lost all its peers at that time, so service discovery may still list the host."
     if abandoned := join_with_and(view.abandoned_services):

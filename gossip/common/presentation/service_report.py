@@ -106,8 +106,13 @@ def advise_on_lost_nodes(report: ServiceReport, hosts: Iterable[MemberView]) -> 
     )
 
 
-def report_service(service: Service, hosts: Sequence[MemberView], policy: Policy) -> ServiceReport:
-    """Report one service, given the hosts that may have instances. May yield."""
+def report_service(
+    service: Service, hosts: Sequence[MemberView], policy: Policy, *, declares_check: bool = True
+) -> ServiceReport:
+    """Report one service, given the hosts that may have instances. May yield.
+
+    Unless the service `declares_check`, its `fallback` is 0: the default check lists only members that run.
+    """
     instances = list_instances(service, in_slices(hosts))
     if not instances:
         return report_empty_service(service, [])
@@ -118,7 +123,7 @@ def report_service(service: Service, hosts: Sequence[MemberView], policy: Policy
         for each in in_slices(instances)
     ]
     summary = f"{healthy} of {len(rows)} healthy"
-    if fallback := sum(each.is_fallback for each in instances):
+    if fallback := sum(declares_check and each.is_fallback for each in instances):
         summary += f", {fallback} only by the fallback check"
     if not listed:
         summary += ", so discovery returns nothing"
@@ -151,6 +156,8 @@ def _describe_health(service: Service, instance: Instance[MemberView]) -> tuple[
     Neither text contains an age, so both change only when the facts do.
     """
     view = instance.member
+    if instance.is_fallback and view.unreachable_s is not None:
+        return _name_node_condition(view), "its node cannot be reached from here, but the instance can"
     if instance.is_fallback:
         return _name_node_condition(view), "only its fallback check keeps it in service"
     if view.tombstone_status == "left" and instance.tier is Tier.EXCLUDED:  # another instance passes

@@ -451,7 +451,7 @@ def _service_gauges(services: Sequence[ServiceReport]) -> Iterator[Metric]:
     """Yield the gauges that have a series for each named service."""
     known = GaugeMetricFamily(
         "gossipd_service_instances",
-        "Instances of a named service, including unhealthy and dead ones.",
+        "Instances of a named service, including unhealthy, dead and blacklisted ones.",
         labels=["service"],
     )
     healthy = GaugeMetricFamily(

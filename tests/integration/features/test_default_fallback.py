@@ -77,6 +77,8 @@ def test_an_unreachable_member_is_listed_while_its_port_accepts(site):
     wait_until(lambda: site.events)
     assert site.read_listed() == "12"
     assert [*describe_losses(site.list_hosts(), site.config.current)] == []
+    assert "the instance can" in str(site.show())
+    assert "fallback" not in str([site.show(), read_problems(site)])
     site.broken.add("10.1.0.1:80")
     wait_until(lambda: len(site.events) > 1)
     assert site.read_listed() == "2"

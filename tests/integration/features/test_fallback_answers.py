@@ -104,7 +104,11 @@ def test_a_working_instance_has_no_gap_and_goes_when_it_fails(fault, condition):
     assert site.results.list_targets(ONE) == []
     fault(site.world)
     assert site.watch(25) == ["12"]
-    assert f"one 10.1.0.1:80 listed {condition}: only its fallback check keeps it in service" in site.show()
+    reason = {
+        "dead": "only its fallback check keeps it in service",
+        "unreachable": "its node cannot be reached from here, but the instance can",
+    }
+    assert f"one 10.1.0.1:80 listed {condition}: {reason[condition]}" in site.show()
     assert "10.1.0.1:80" in read_sd(site, "service=shop&keep_ill=true")
     site.broken.add("10.1.0.1:80")
     assert site.watch(1) == ["2"]

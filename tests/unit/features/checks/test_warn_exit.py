@@ -48,6 +48,7 @@ def test_a_signal_with_the_number_of_warn_exit_fails():
         ("exec:sh -c '/usr/lib/nagios/plugins/check_tcp -p 80 || exit 1'", 0),
         ("exec:sh -c '/usr/lib/nagios/plugins/check_http -H web | grep -q OK'", 0),
         ("exec:sh -c 'pgrep -x shopd && /usr/lib/nagios/plugins/check_load'", 0),
+        ("exec:sh -c '/usr/lib/nagios/plugins/check_load\npgrep -x shopd'", 0),
         ("exec:/usr/local/bin/check_disk", 0),
         ("exec:/opt/mynagios/plugins/check_disk", 0),
         ("exec:probe --config=/etc/nagios/plugins/probe.cfg", 0),
