@@ -71,8 +71,8 @@ def check_seeds(
     knows_member = partial(is_same_cluster, snapshot, signatures.public_key(snapshot.identity.secret))
     if any(map(knows_member, tables)):
         return confirmed, None
-    former = resolve(snapshot.seeds or ())
-    had_other_seed = any(former.get(name) != [snapshot.address] for name in snapshot.seeds or ())
+    former = resolve(names := snapshot.seeds or ())  # without those whose lookup has timed out
+    had_other_seed = any(former.get(name) not in ([snapshot.address], [address]) for name in names)
     if had_other_seed and not any(map(knows_member, read_tables(_list_addresses(former)[:_MAX_SEEDS]))):
         return confirmed, None  # the new seeds replace lost ones
     seed = tables[0][0]

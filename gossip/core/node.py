@@ -129,7 +129,7 @@ class Node:
         self._wake_at = inf
         self._has_had_reply = False
         self._saved_revision: int | None = -1  # None while a SaveSnapshot effect is outstanding
-        self._saved_seeds = saved.seeds if saved else None
+        self._former_seeds: tuple[str, ...] | None = None  # saved until one of the new seeds is a member
 
         identity = saved.identity if saved else None
         self._local = LocalNode(live, address, signatures, now, identity, binding, drain)
@@ -187,7 +187,7 @@ class Node:
             else:
                 self.start_events.append(event)
         feed.find_view = None
-        self.membership.has_new_seeds = has_new_seeds(saved, self._settings.current)
+        self._former_seeds = saved.seeds if has_new_seeds(saved, self._settings.current) else None
         self._renewals.mark_stale(trusted=(), now=now.mono)
         self.membership.exclude_disallowed(now)
         if saved.address != self.local_record.address:
@@ -804,7 +804,7 @@ class Node:
         self.table.legacy.set_render_interval(settings.listener.render_min_s)
         self._join_schedule.apply_settings()
         if settings.node.join != before.node.join:  # like `join`, this connects a running node to its seeds
-            self.membership.has_new_seeds = False
+            self._former_seeds = None
         if settings.gossip.allow != before.gossip.allow:
             out.events += self.membership.exclude_disallowed(now)
         self._provenance.set_limits(settings.explain.history, 2 * settings.gossip.max_members)
@@ -832,7 +832,9 @@ class Node:
     def snapshot(self, now: Instant) -> Snapshot:
         """Return the state to persist across a restart. The caller must write it."""
         self._saved_revision = self._revision
-        seeds = self._saved_seeds if self.membership.has_new_seeds else self._settings.current.node.join
+        if any(map(self._join_schedule.is_seed, self.table.members)):
+            self._former_seeds = None
+        seeds = self._settings.current.node.join if self._former_seeds is None else self._former_seeds
         return take_snapshot(self.membership, self._local, self.messages, seeds, now)
 
     def mark_request_started(self, peer: Address, now: Instant) -> None:

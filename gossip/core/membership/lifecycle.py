@@ -75,7 +75,6 @@ class Membership:
         self._healing_since = -inf
         self._isolated_at = -inf  # when a probe last failed while this node seemed to have no network
         self.reused_addresses: set[Address] = set()  # where a node of another cluster has answered
-        self.has_new_seeds = False  # none is a member yet, so the snapshot keeps the former seeds
         self.table = MemberTable(
             local_record,
             encode_cluster_header(settings.current.node.cluster),
@@ -415,9 +414,6 @@ class Membership:
         forgotten = self._expire_all(self.tombstones.find_expired(now.mono), now)
         forgotten += self.hosts.displaced.expire(now)
         self.reused_addresses = {node for node in self.reused_addresses if self.lookup(node) is not None}
-        if self.has_new_seeds and any(seed in self.table for seed in self.tombstones.seeds):
-            self.has_new_seeds = False
-            self.changes.mark(self.table.local_record.address)  # the snapshot may name the seeds now
         settled = self.flapping.expire(now.mono)
         for address, _ in settled:
             self.changes.mark(address)

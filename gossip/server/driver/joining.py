@@ -23,6 +23,7 @@ class Joiner:
         self._supervisor = supervisor
         self._settings = settings
         self._resolver = ResolverCache()
+        self._resolved: dict[str, list[Address] | str] = {}  # so that a lasting error is logged once
         self.attempt: Greenlet | None = None
 
     def retry(self) -> None:
@@ -45,8 +46,9 @@ class Joiner:
         resolved = narrow_own_name(self._resolver.resolve(self._settings.current.node.join), own)
         addresses: list[Address] = []
         for name, result in resolved.items():
-            if isinstance(result, str):
-                self._supervisor.log.emit(JoinUnresolved(name, result))
-            else:
+            if not isinstance(result, str):
                 addresses += result
+            elif result != self._resolved.get(name):
+                self._supervisor.log.emit(JoinUnresolved(name, result))
+        self._resolved = resolved
         self._execute(self._node.handle_join(addresses, now(), resolved))

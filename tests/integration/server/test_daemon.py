@@ -154,10 +154,12 @@ def test_join_names_are_resolved_and_failures_are_logged_and_retried(
     one, other = free_addresses(2)
     bad = ["no-such-name.invalid:5001", "a..b:5001", f"{'x' * 70}.org:5001", "0.0.0.0:5001"]
     node = start(one, *bad, f"localhost:{other.port}")
-    wait_until(lambda: len(node.log.named("join_unresolved")) > 2 * len(bad), "the second try")
-    assert {fields["name"] for fields in node.log.named("join_unresolved")} == set(bad)
+    wait_until(lambda: len(node.log.named("join_unresolved")) >= len(bad), "the first try")
     start(other)
     wait_until(lambda: other in node.states(), "the join by name")
+    logged = [fields["name"] for fields in node.log.named("join_unresolved")]
+    assert set(logged) == set(bad)
+    assert logged.count("0.0.0.0:5001") == 1  # this error needs no name server
 
 
 def test_hanging_lookup_runs_once_and_delays_neither_rounds_nor_shutdown(

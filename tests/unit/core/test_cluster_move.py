@@ -68,6 +68,7 @@ def test_no_seed_is_new_to_a_snapshot_of_a_release_that_stored_none(world):
         pytest.param([[OWN]], {OUTSIDER: [OUTSIDER]}, True, id="it was its only seed"),
         pytest.param([[OWN], [A]], {OUTSIDER: [OUTSIDER]}, False, id="its other seed is lost"),
         pytest.param([[OWN], "unknown name"], {OUTSIDER: [OUTSIDER]}, False, id="and so is that seed's name"),
+        pytest.param([None], {OUTSIDER: [OUTSIDER]}, False, id="the former seed's lookup times out"),
     ],
 )
 def test_a_node_moves_only_if_it_sees_two_clusters(world, former, tables, moves):
@@ -84,13 +85,38 @@ def test_a_node_moves_only_if_it_sees_two_clusters(world, former, tables, moves)
         settings,
         OWN,
         ED,
-        resolve=lambda names: {name: found[name] for name in names},
+        resolve=lambda names: {name: found[name] for name in names if found[name]},
         read_tables=lambda seeds: [read_table(settings, world.now, send, each) for each in seeds],
     )
     assert seed == (OUTSIDER if moves else None)
     assert checked.seeds == ("new:5001",)
     assert (checked.identity == saved.identity) is not moves
     assert (checked.members == saved.members) is not moves
+
+
+def test_a_first_node_moves_although_its_name_has_followed_it_to_a_new_ip(world):
+    saved = replace(world.node.snapshot(world.now), seeds=("own:5001",))
+    found = {"own:5001": [D], "new:5001": [OUTSIDER]}
+    table = [ListedNode(world.entry(OUTSIDER), None)]
+    _, seed = check_seeds(
+        saved,
+        make_settings(node={"join": ("new:5001",)}),
+        D,
+        ED,
+        resolve=lambda names: {name: found[name] for name in names},
+        read_tables=lambda seeds: [table for each in seeds if each == OUTSIDER],
+    )
+    assert seed == OUTSIDER
+
+
+def test_the_snapshot_names_a_new_seed_once_a_member_answers_at_its_address(world):
+    saved = world.node.snapshot(world.now)
+    restarted = NodeHarness(saved=saved, node={"join": (str(OUTSIDER),)})
+    restarted.connect_and_reply(A, world.record(A))
+    assert restarted.node.snapshot(restarted.now).seeds == saved.seeds
+    restarted.node.handle_join([OUTSIDER], restarted.now)
+    restarted.reply(OUTSIDER, world.record(A))  # as through a load balancer
+    assert restarted.node.snapshot(restarted.now).seeds == (str(OUTSIDER),)
 
 
 @pytest.mark.parametrize(
