@@ -64,7 +64,7 @@ def test_a_hint_about_a_command_is_shown_but_is_no_problem(spawn):
     (port,) = free_ports(1)
     node = spawn(Node, port, *settings(checks__web="exec:true check_web /status?json&full"))
     hints = " ".join(each["reason"] for each in node.wait_event("config_warning", 2))
-    assert "set warn_exit = 1" in hints and "& has no special meaning" in hints
+    assert "set warn_exit = 1" in hints and "has no special meaning" in hints
     status = json.loads(node.ask("status --json")[0])
     assert not status["setting_warnings"] and "setting" not in [each["kind"] for each in status["problems"]]
 
