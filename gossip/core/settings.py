@@ -9,6 +9,7 @@ or `_rounds` (multiples of `gossip.interval_s`).
 import re
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
+from functools import lru_cache
 from typing import Annotated, Any, Final, Literal, NamedTuple, get_args
 
 from msgspec import Struct, field
@@ -348,13 +349,14 @@ def resolve_checks(checks: CheckDefinitions, health: HealthSettings) -> dict[str
     return resolved
 
 
+@lru_cache(maxsize=4096)  # while any check fails, the node resolves all of them at each result
 def _runs_nagios_plugin(run: str) -> bool:
     """Return whether an argument of an `exec:` check names a plugin, as also behind `sudo` or `timeout`.
 
     A script of several commands does not count. In `PLUGIN | grep -q OK`, status 1 is grep's failure.
     """
     kind, _, command = run.partition(":")
-    if kind.lower() != "exec" or "nagios/plugins/" not in command:  # this saves splitting most commands
+    if kind.lower() != "exec":
         return False
     return any(re.fullmatch(_NAGIOS_PLUGIN, word.strip()) for word in shlex.split(command))
 
