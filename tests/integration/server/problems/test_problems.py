@@ -107,6 +107,7 @@ def partition(node):
 
 
 def list_by_fallback_check(node):
+    node.config.change('services.shop={port_tag="http", fallback_check="tcp://{address}"}')
     node.own_fields = {"discovery": DISCOVERY, "services": {"shop": {"port_tag": ["http"]}}}
     node.change_peer(tags={"http": "80"}, unconfirmed=True, fallback={"shop": ["http"]})
 
