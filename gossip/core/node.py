@@ -832,7 +832,7 @@ class Node:
     def snapshot(self, now: Instant) -> Snapshot:
         """Return the state to persist across a restart. The caller must write it."""
         self._saved_revision = self._revision
-        if any(map(self._join_schedule.is_seed, self.table.members)):
+        if self._former_seeds is not None and any(map(self._join_schedule.is_seed, self.table.members)):
             self._former_seeds = None
         seeds = self._settings.current.node.join if self._former_seeds is None else self._former_seeds
         return take_snapshot(self.membership, self._local, self.messages, seeds, now)

@@ -358,7 +358,7 @@ def _runs_nagios_plugin(run: str) -> bool:
     kind, _, command = run.partition(":")
     if kind.lower() != "exec":
         return False
-    return any(re.fullmatch(_NAGIOS_PLUGIN, word.strip()) for word in shlex.split(command))
+    return any(re.fullmatch(_NAGIOS_PLUGIN, argument.strip()) for argument in shlex.split(command))
 
 
 def resolve_health_checks(checks: CheckDefinitions, health: HealthSettings) -> dict[str, CheckSettings]:

@@ -39,7 +39,7 @@ def run_check(
     """Run a check, and return a short failure reason, or None if it passed.
 
     `on_remark` receives what else there is to know about a success, such as a program's end with `warn_exit`.
-    `tcp://` is half-open (see `connect_to_any`), because MySQL bans a host that keeps not logging in.
+    `tcp://` is half-open (see `connect_to_any`), because MySQL counts connections without a login.
     Raises SpawnResourceError if a local resource, such as file descriptors, is exhausted.
     """
     if check.kind == "exec":
