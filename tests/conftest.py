@@ -70,6 +70,14 @@ def forget_drains() -> Iterator[None]:
 
 
 @pytest.fixture(autouse=True)
+def forget_killed_nodes() -> Iterator[None]:
+    """Remove the sockets of killed nodes, which `doctor` would report to a later test with the same port."""
+    yield
+    for path in {*isolation.SOCKET_DIR.glob("*.sock")} - {*isolation.running_nodes()}:
+        path.unlink(missing_ok=True)
+
+
+@pytest.fixture(autouse=True)
 def lines_keep_to_the_schema() -> Iterator[None]:
     """Fail if the test logged a line that does not match the event schema."""
     yield
