@@ -148,18 +148,31 @@ def test_caches_find_each_other(tmp_path: Path) -> None:
 # A nightly job.
 
 
-def test_the_oldest_runs_the_job_and_its_successor_restarts_it() -> None:
+@pytest.mark.parametrize("is_killed", [True, False])
+@pytest.mark.parametrize("has_begun", [True, False])
+def test_the_oldest_runs_the_job_and_its_successor_takes_over(has_begun: bool, is_killed: bool) -> None:
     take_turn, world, ran = example("nightly").take_turn, World(), list[str]()
     one, two = (world.join(name, tags={"role": "worker"}) for name in ("one", "two"))
-    for worker in (one, two):
-        take_turn(worker, None, lambda worker=worker: ran.append(worker.me.name))
+
+    def take_turns(period: int, *workers: Cluster) -> None:
+        for worker in workers * 2:
+            take_turn(worker, 0, period, lambda worker=worker: ran.append(worker.me.name))
+
+    def end_first() -> None:
+        world.kill(one) if is_killed else one.close()
+
+    take_turns(0, one, two)
+    take_turns(1, one, two)
     assert ran == ["one"]
-    events = two.events(role="worker")
-    with pytest.raises(NodeGone):
-        take_turn(one, None, lambda: world.kill(one))
-    while event := events.take(0):
-        take_turn(two, event, lambda: ran.append("two, again"))
-    assert ran == ["one", "two, again"]
+    if has_begun:
+        with pytest.raises(NodeGone):
+            take_turn(one, 0, 2, end_first)
+    else:
+        end_first()
+        take_turns(1, two)
+        assert ran == ["one"]
+    take_turns(2, two)
+    assert ran == ["one", "two"]
 
 
 def test_another_worker_takes_over(cluster: Cluster, tmp_path: Path) -> None:
