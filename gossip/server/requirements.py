@@ -191,7 +191,7 @@ def _storage_problem(text: str, key: str, settings: Settings) -> str:
         if snapshot and (problem := describe_newer_snapshot(snapshot)):
             return problem
         if needs_spool(settings.log.sinks) and not settings.log.spool_dir:
-            # A node whose IP has changed also adopts the spools of its former addresses.
+            # A node whose address has changed also adopts the spools of its former addresses.
             spools = [directory / f"{own.file_name}.spool", *find_abandoned_spools(directory, own)]
             spools += [snapshot.with_suffix(".spool")] if snapshot else []
     if not spools:

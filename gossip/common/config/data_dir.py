@@ -35,12 +35,14 @@ def find_files_of_former_address(directory: Path, own: Address, suffix: str) -> 
 
 
 def find_abandoned_spools(directory: Path, own: Address) -> list[Path]:
-    """Return the spools that this node may have written under another IP, newest first.
+    """Return the spools of other addresses that have no snapshot. A running node may have locked them.
 
     A node that moves renames its snapshot first, so a spool that still has a snapshot is another node's.
     """
-    spools = find_files_of_former_address(directory, own, ".spool")
-    return [spool for spool in spools if not read_file_mode(spool.with_suffix(".json"))]
+    spools = (
+        each for each in directory.glob("*.spool") if Address.from_file_name(each.stem) not in (None, own)
+    )
+    return sorted(spool for spool in spools if not read_file_mode(spool.with_suffix(".json")))
 
 
 def set_files_aside(directory: Path, paths: Iterable[Path]) -> Path:

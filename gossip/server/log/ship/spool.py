@@ -426,11 +426,11 @@ def list_spool_files(directory: Path) -> list[Path]:
     ]
 
 
-# A spool's directory is named after the node's address, so a change of IP can leave unsent events behind.
+# A spool's directory is named after the node's address, so a new address can leave unsent events behind.
 
 
 def adopt_former_spools(directory: Path, own: Address, max_bytes: int, sinks: Sequence[Sink]) -> None:
-    """Move unsent events from spools named after this node's former IPs into the spool in `directory`.
+    """Move unsent events from the spools of `find_abandoned_spools` into the spool in `directory`.
 
     Spools that are locked by a running node are skipped. Raises LogOpenError if `directory` cannot be used. A
     crash in between loses nothing, but some events may then be sent twice, with the same id.

@@ -1,4 +1,4 @@
-"""When a node's IP changes, its unsent events move to the new spool, even if that is not empty."""
+"""When a node's address changes, its unsent events move to the new spool, even if that is not empty."""
 
 from pathlib import Path
 
@@ -45,14 +45,14 @@ def taken(home: Path) -> list[int]:
     return found
 
 
-def test_spools_of_former_ips_are_adopted_but_not_those_of_other_nodes(tmp_path: Path) -> None:
-    for node, start in ((OTHER_PORT, 0), (FORMER, 100), (EARLIER, 200)):
+def test_spools_of_former_addresses_are_adopted_but_not_those_of_other_nodes(tmp_path: Path) -> None:
+    stopped = Address("10.0.0.3", 5003)
+    for node, start in ((stopped, 0), (FORMER, 100), (EARLIER, 200), (OTHER_PORT, 300)):
         close(fill(tmp_path, node, start, start + 100))
-    assert sorted(taken(tmp_path)) == [*range(100, 300)]
-    assert {path.name for path in tmp_path.iterdir()} == {
-        folder_of(tmp_path, node).name for node in (OWN, OTHER_PORT)
-    }
-    assert sorted(taken(tmp_path)) == [*range(100, 300)]
+    folder_of(tmp_path, stopped).with_suffix(".json").touch()
+    assert sorted(taken(tmp_path)) == [*range(100, 400)]
+    assert {*tmp_path.glob("*.spool")} == {folder_of(tmp_path, node) for node in (OWN, stopped)}
+    assert sorted(taken(tmp_path)) == [*range(100, 400)]
 
 
 def test_only_unsent_events_are_appended_to_an_existing_spool(tmp_path: Path) -> None:
