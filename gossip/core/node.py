@@ -152,8 +152,10 @@ class Node:
             live, address, self.membership, self._hearsay, self._indirect_probes
         )
         self._join_schedule = JoinSchedule(live, self.membership, rng, now)
-        self._initial_sync = InitialSync(self.membership, self._requests, self._join_schedule, now.mono)
         self._self_check = SelfCheck(live, address, self.membership, is_known=saved is not None)
+        self._initial_sync = InitialSync(
+            self.membership, self._requests, self._join_schedule, self._self_check, now.mono
+        )
         self._broadcaster = Broadcaster(live, self._local, self.table, self._streams, signatures)
         self._liveness = self._build_liveness()
         self.messages = UserMessages(live, self._local, self.membership, now, saved.messages if saved else ())
@@ -320,7 +322,10 @@ class Node:
         stopping: then it would send no probe, and its leave record would be lost with the stream.
         """
         peers = zip(self._streams, self._streams.peers(), strict=True)
-        stream_ids = [stream_id for stream_id, peer in peers if peer in self.table.native_peers]
+        useless = self.local_record.address.host if self._self_check.awaits_remote_request else ""
+        stream_ids = [
+            each for each, peer in peers if peer in self.table.native_peers and peer.host != useless
+        ]
         if stream_ids:
             self._broadcaster.close_stream(self._rng.choice(stream_ids), out, now)
 
@@ -565,6 +570,7 @@ class Node:
         An accepted client with an unknown key is probed before it is trusted. `certificate_ips` is as in
         `Membership.client_problem`.
         """
+        self._self_check.observe_inbound(host, is_native=True)
         hello = parse_hello(request)
         problem: ev.ClientRejection | None = "bad_hello"
         if hello is not None and hello.client != self.local_record.address:

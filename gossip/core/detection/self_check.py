@@ -3,6 +3,7 @@
 - No inbound connections: behind a firewall, a node lists every peer but no peer lists it. This is reported
   after a number of rounds in which no peer connected. Peers with TLS connect so rarely that this can be
   chance, so the node first provokes a few probes. It keeps doing so after the report, to notice a repair.
+  Peers on the same host pass any firewall, so they count only once a peer on another host has connected.
 - Partition: a node without a network sees all peers die. This is reported when several members are lost
   together, no stream is open, and nothing was received recently.
 - Clock skew: peers reject the records of a node whose clock is wrong. This is reported when the clocks in
@@ -60,8 +61,9 @@ class SelfCheck:
         self._membership = membership
         self._settings = settings
         self._saw_inbound = False  # from a peer, since the last round began
-        self.has_remote_request = False  # from another IP, since the start; a port monitor sends none
-        self._inbound_rounds_left = _NO_INBOUND_ROUNDS if is_known else _NO_INBOUND_ROUNDS_NEW
+        self.has_remote_request = False  # as `_saw_inbound`, but from another IP and since the start
+        self._first_rounds = _NO_INBOUND_ROUNDS if is_known else _NO_INBOUND_ROUNDS_NEW
+        self._inbound_rounds_left = self._first_rounds
         self._last_traffic_at = -inf
         self._partitioned_at: float | None = None
         self._reconnected_at: float | None = None
@@ -84,7 +86,15 @@ class SelfCheck:
     @property
     def is_reachable(self) -> bool:
         """Whether peers have connected recently enough, or there is no native peer that would."""
-        return self._inbound_rounds_left > 0 or self._saw_inbound or not self._membership.native_peers
+        if self._inbound_rounds_left > 0 or not self._membership.native_peers:
+            return True
+        return self._saw_inbound and not self.awaits_remote_request
+
+    @property
+    def awaits_remote_request(self) -> bool:
+        """Whether there are native peers at other IPs, but no connection has ever come from another IP."""
+        own = self._local_address.host
+        return not self.has_remote_request and any(peer.host != own for peer in self._membership.native_peers)
 
     @property
     def needs_inbound_probe(self) -> bool:
@@ -100,10 +110,10 @@ class SelfCheck:
 
     def observe_inbound(self, client_host: str, *, is_native: bool) -> None:
         """Record an inbound connection. It counts if the client is native or on a member's network."""
-        if is_native and not self.has_remote_request:
-            self.has_remote_request = client_host != self._local_address.host
-        if not self._saw_inbound:
-            self._saw_inbound = is_native or self._membership.has_member_near(client_host)
+        is_news = not (self._saw_inbound and self.has_remote_request)
+        if is_news and (is_native or self._membership.has_member_near(client_host)):
+            self._saw_inbound = True
+            self.has_remote_request |= client_host != self._local_address.host
 
     def observe_traffic(self, now: float) -> None:
         """Record that something arrived from another host, even if only a refusal."""
@@ -153,7 +163,11 @@ class SelfCheck:
         A partition explains their absence, so it restarts the count. It does not end an earlier report.
         """
         is_explained = self.is_partitioned and self._inbound_rounds_left > 0
-        if self._saw_inbound or has_inbound_streams or is_explained:
+        is_called = self._saw_inbound or has_inbound_streams
+        if self.awaits_remote_request:
+            is_called = False
+            self._inbound_rounds_left = min(self._inbound_rounds_left, self._first_rounds)
+        if is_called or is_explained:
             self._saw_inbound = False
             interval_s = self._settings.current.gossip.interval_s
             self._inbound_rounds_left = max(_NO_INBOUND_ROUNDS, int(_NO_INBOUND_S / interval_s))

@@ -97,6 +97,8 @@ class AntiEntropy:
         this node was off, and web-2 took its address. Once web-2 is admitted, the digests agree, and db-1
         would count as dead. So the buckets of displaced hosts that may have left are altered too.
         """
+        if self._initial_sync.join.is_unreached:  # to learn whether the peer lists this node
+            wanted = (*wanted, self._table.local_record.address)
         digests = self._table.digests.copy()
         for bucket in {*map(bucket_of, [*wanted, *self._membership.hosts.list_possible_leavers(now.mono)])}:
             digests[bucket] ^= 1

@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from math import inf
 
 from gossip.core.backoff import next_backoff_s
+from gossip.core.detection.self_check import SelfCheck
 from gossip.core.dissemination.completeness import Awaited, Completeness
 from gossip.core.dissemination.join import JoinSchedule
 from gossip.core.dissemination.join_progress import JoinProgress
@@ -34,10 +35,15 @@ class InitialSync:
     """Keep `completeness` and `join` current for a node started at `now`. Call `update` after handlers."""
 
     def __init__(
-        self, membership: Membership, requests: RequestScheduler, join_schedule: JoinSchedule, now: float
+        self,
+        membership: Membership,
+        requests: RequestScheduler,
+        join_schedule: JoinSchedule,
+        self_check: SelfCheck,
+        now: float,
     ) -> None:
         self.completeness = Completeness(now)
-        self.join = JoinProgress(membership, join_schedule)
+        self.join = JoinProgress(membership, join_schedule, self_check)
         self._membership = membership
         self._table = membership.table
         self._requests = requests
@@ -56,6 +62,8 @@ class InitialSync:
 
     def observe_table(self, peer: Address, reply: DecodedReply, now: float) -> None:
         """Note a member's whole table, or all its differences from this node's, after they were merged."""
+        if self._table.local_record.line in reply.seen:
+            self.join.observe_listing(peer)
         if self.completeness.is_final and self.join.stage is None:
             return
         for tombstone in self._membership.tombstones:

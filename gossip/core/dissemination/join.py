@@ -47,7 +47,7 @@ class JoinSchedule:
         self._addresses: dict[str, set[Address]] = {}  # by name, without this node's own
         self._failed: set[Address] = set()  # addresses whose last pull yielded no member
         self._tried: set[Address] = set()  # addresses with a request that has ended
-        self._senders: dict[Address, Address] = {}  # by seed, the other address that it advertises
+        self.senders: dict[Address, Address] = {}  # by seed, the other address that it advertises
         self._reported: dict[str, set[str]] = {}  # by name, the reasons logged since it last led to a member
         self.failures: dict[str, ev.JoinFailed] = {}  # by name, the latest since then, logged or not
         self._settings = settings
@@ -98,13 +98,13 @@ class JoinSchedule:
 
     def is_seed(self, address: Address) -> bool:
         """Return whether an entry of `node.join` leads to the node that advertises `address`."""
-        return address in self._membership.tombstones.seeds or address in self._senders.values()
+        return address in self._membership.tombstones.seeds or address in self.senders.values()
 
     def observe_sender(self, seed: Address, sender: Address) -> None:
         """Note who has replied at a seed's address. Behind NAT or a floating IP, the two addresses differ."""
-        self._senders.pop(seed, None)
+        self.senders.pop(seed, None)
         if sender != seed:
-            self._senders[seed] = sender
+            self.senders[seed] = sender
 
     @property
     def has_tried_all(self) -> bool:
@@ -142,7 +142,7 @@ class JoinSchedule:
             return due
         failing = {seed for name in self.failures for seed in self._addresses.get(name, ())}
         doubtful = (each for each in due if each not in table or each in failing)
-        return [each for each in doubtful if each not in tombstones or each in self._senders]
+        return [each for each in doubtful if each not in tombstones or each in self.senders]
 
     def order_by_turn(self, seeds: Sequence[Address]) -> list[Address]:
         """Begin an attempt: return `seeds`, starting with those that the previous attempt postponed."""
@@ -161,7 +161,7 @@ class JoinSchedule:
         seeds = set[Address]().union(*self._addresses.values())
         self._failed &= seeds
         self._tried &= seeds
-        self._senders = {seed: sender for seed, sender in self._senders.items() if seed in seeds}
+        self.senders = {seed: sender for seed, sender in self.senders.items() if seed in seeds}
         unknown = ((name, reason) for name, reason in found.items() if isinstance(reason, str))
         failed = [event for name, reason in unknown for event in self._report(name, reason, None)]
         return failed + self._recover(name for name, others in self._addresses.items() if not others)
@@ -189,7 +189,7 @@ class JoinSchedule:
                 if self._has_left_since_start(peer):
                     return []
             case ev.PullFinished(peer=peer, against="no_own_entry", detail=None, entries=entries) if (
-                entries or peer in self._senders
+                entries or peer in self.senders
             ):
                 return self._handle_answer(peer)  # the seed advertises another address, as its reply shows
             case ev.PullFinished(peer=peer, purpose=RequestPurpose.JOIN, against=str(reason), detail=detail):

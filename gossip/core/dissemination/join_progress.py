@@ -9,9 +9,11 @@ its table, and joins in one of three ways:
 - It reads the table of a seed that has met a seed too. Nodes of one host that list only each other would
   otherwise wait for each other for ever.
 
-Joining is never undone.
+That is never undone. But a node behind a firewall reads every table, although no other host lists it. So its
+program also waits while the node `is_unreached`.
 """
 
+from gossip.core.detection.self_check import SelfCheck
 from gossip.core.dissemination.join import JoinSchedule
 from gossip.core.membership.lifecycle import Membership
 from gossip.core.wire.address import Address
@@ -21,11 +23,27 @@ from gossip.core.wire.messages import JoinStage
 class JoinProgress:
     """This node's `stage`, which is None once it has joined. Call `update` after every handler."""
 
-    def __init__(self, membership: Membership, join_schedule: JoinSchedule) -> None:
+    def __init__(self, membership: Membership, join_schedule: JoinSchedule, self_check: SelfCheck) -> None:
         self.stage: JoinStage | None = JoinStage.ISOLATED
         self._membership = membership
         self._join_schedule = join_schedule
+        self._self_check = self_check
+        self._is_listed_remotely = False
         self.update()
+
+    @property
+    def is_unreached(self) -> bool:
+        """Whether this node is no seed and has peers at other IPs, but no sign that any has admitted it.
+
+        A peer connects in order to admit a new key. But it takes back a known key without connecting, even
+        through a firewall, and then counts on that node's program. Only the peer's table shows that.
+        """
+        is_exempt = self._is_listed_remotely or self._join_schedule.may_start_alone
+        return not is_exempt and self._self_check.awaits_remote_request
+
+    def observe_listing(self, peer: Address) -> None:
+        """Note that the table of `peer` has this node's current record."""
+        self._is_listed_remotely |= peer.host != self._membership.table.local_record.address.host
 
     @property
     def has_tried_contacts(self) -> bool:

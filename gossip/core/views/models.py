@@ -183,6 +183,8 @@ class NodeStatus(Struct, frozen=True):
     allowance_s: float = 0.0  # the extra time that it allows a silent member, because of its own lag
     drained_since: int | None = None  # in Unix seconds
     is_in_cluster: bool = True  # whether it has reached or founded its cluster (`join_progress.py`)
+    is_unreached: bool = False  # it is no seed, and none of its peers on other hosts has admitted it
+    seed_aliases: Mapping[Address, Address] = {}  # by seed, the other address that it advertises
     has_tried_contacts: bool = True  # whether each seed and each saved member has replied or failed
     awaits_only_seeds: bool = False  # whether its list lacks at most some seeds that no peer lists
 

@@ -116,6 +116,8 @@ class NodeViews:
             clock_ahead_s=self_check.clock_ahead_s,
             is_bootstrap=self._join_schedule.leads_to_itself,
             is_in_cluster=self._initial_sync.join.stage is None,
+            is_unreached=self._initial_sync.join.is_unreached,
+            seed_aliases=dict(self._join_schedule.senders),
             has_tried_contacts=self._initial_sync.join.has_tried_contacts,
             awaits_only_seeds=self._initial_sync.awaits_only_seeds,
             unhealthy_reason=None if own.health_failure is None else own.health_failure.why,

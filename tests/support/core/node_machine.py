@@ -18,7 +18,7 @@ from gossip.core.effects import (
 )
 from gossip.core.events import RequestPurpose
 from gossip.core.membership.local_node import Identity
-from gossip.core.membership.table import MemberTable
+from gossip.core.membership.table import MemberTable, bucket_of
 from gossip.core.snapshot import Snapshot
 from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
@@ -417,7 +417,9 @@ class NodeMachine(RuleBasedStateMachine):
         for payloads in self.world.accepted_records().values():
             record = payloads if isinstance(payloads, Record) else None
             fresh.add(record.entry if record else payloads, record, "")
-        assert parse_pull(self.node.anti_entropy.build_pull(self.world.now)) == (list(fresh.digests), [])
+        digests = list(fresh.digests)
+        digests[bucket_of(self.node.local_record.address)] ^= self.node.views.status().is_unreached
+        assert parse_pull(self.node.anti_entropy.build_pull(self.world.now)) == (digests, [])
         assert self.node.table.lines == fresh.lines
 
     @invariant()

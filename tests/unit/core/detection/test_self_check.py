@@ -3,6 +3,7 @@
 import pytest
 
 from gossip.core import events as ev
+from gossip.core.wire.address import Address
 from gossip.core.wire.messages import ASK, SAME
 from tests.support.core.harness import (
     OWN,
@@ -62,6 +63,33 @@ def test_a_partition_neither_causes_nor_ends_the_report_that_no_peer_connects(ro
         world.tick()
     status = world.node.views.status()
     assert (status.is_partitioned, status.is_reachable) == (True, is_reachable)
+
+
+@pytest.mark.parametrize("request_line", [ASK, b""])
+def test_a_peer_on_the_same_host_does_not_show_that_other_hosts_can_connect(request_line):
+    world = NodeHarness(streams={"dialled": 0}, node={"join": [str(A)]})
+    remote = Address("10.99.0.1", 5001)
+    world.admit(Address(OWN.host, OWN.port + 1), remote)
+    told = []
+    for _ in range(4):
+        world.node.reply_to(OWN.host, ASK, world.now)
+        told += events_of_type(world.tick(), ev.NoInboundConnections)
+        world.reply_to_all()
+    status = world.node.views.status()
+    assert (len(told), status.is_reachable, status.is_unreached) == (1, False, True)
+    world.node.reply_to(remote.host, request_line, world.now)
+    status = world.node.views.status()
+    assert (status.is_reachable, status.is_unreached) == (True, False)
+
+
+def test_a_node_that_another_host_lists_is_admitted_without_a_connection():
+    world = NodeHarness(streams={"dialled": 0}, node={"join": [str(A)]})
+    remote = Address("10.99.0.1", 5001)
+    world.admit(remote)
+    assert world.node.views.status().is_unreached
+    world.tick()
+    world.reply(remote, world.record(remote), world.node.local_record.line)
+    assert not world.node.views.status().is_unreached
 
 
 def test_the_survivor_of_two_is_not_partitioned():
