@@ -71,12 +71,12 @@ class Cluster(cluster.Members):
         self._join_s = join_s if wait else 0.0
 
     @classmethod
-    def attach(cls, where: str | None = None) -> Self:
+    def attach(cls, where: str | PathLike[str] | None = None, *, wait_s: float = 5.0) -> Self:
         """Use a node that is already running: `async with Cluster.attach() as cluster`.
 
-        Closing the Cluster leaves the node running. See `gossip.Cluster.attach` for `where`.
+        Closing the Cluster leaves the node running. See `gossip.Cluster.attach` for the arguments.
         """
-        return cls._from_factory(partial(cluster.Cluster.attach, where))
+        return cls._from_factory(partial(cluster.Cluster.attach, where, wait_s=wait_s))
 
     @classmethod
     def over(cls, opened: cluster.Cluster) -> Self:

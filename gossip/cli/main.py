@@ -48,7 +48,7 @@ def _dispatch(argv: Sequence[str], patch: Callable[[], None]) -> int:
     if command is None or not command.entry_point:
         accept_sigterm()
         args = parse_node_arguments(argv)
-        if args.embedded:
+        if args.embedded is not None:
             signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)  # see `process/parent.py`
         with defer_interrupt():
             patch()

@@ -16,7 +16,7 @@ from gossip.common.usage.arguments import CommandLineParser, print_warnings
 from gossip.common.usage.command_names import PROMPT_COMMANDS, is_shell_command
 from gossip.common.usage.subcommands import SUBCOMMANDS, group_subcommands
 from gossip.common.util import program
-from gossip.common.util.lifeline import ANY_PORT, EMBEDDED_OPTION
+from gossip.common.util.lifeline import EMBEDDED_OPTION
 from gossip.common.util.python_settings import read_settings_json
 from gossip.common.util.terminal import print_error, print_lines
 from gossip.common.util.typos import did_you_mean
@@ -151,7 +151,7 @@ def parse_node_arguments(argv: Sequence[str]) -> argparse.Namespace:
     add("--no-shell", action="store_true", help="run without a shell, and log to standard output")
     until_eof = "like --no-shell, but exit without a graceful leave when standard input is closed"
     add("--until-eof", action="store_true", help=until_eof)
-    add(EMBEDDED_OPTION, nargs="?", const=True, default=False, help=argparse.SUPPRESS)
+    add(EMBEDDED_OPTION, nargs="*", help=argparse.SUPPRESS)
     add(program.FROM_PYTHON_OPTION, type=read_settings_json, help=argparse.SUPPRESS)
     add("--log-file", metavar="PATH", help=LOG_FILE_HELP)
     add("--check-config", action="store_true", help="validate settings and files without starting the node")
@@ -257,8 +257,7 @@ def run_node(args: argparse.Namespace) -> int:
             args.config,
             shell=shell,
             until_eof=args.until_eof,
-            is_embedded=bool(args.embedded),
-            has_fixed_port=args.embedded != ANY_PORT,
+            embedded=args.embedded,
             warnings=warnings,
         )
     except AddressNotCoveredError as error:
@@ -361,7 +360,7 @@ def _load_node_settings(args: argparse.Namespace, *, may_wait: bool) -> tuple[Se
             from gossip.process.parent import is_start_cancelled
 
         def is_cancelled() -> bool:
-            return bool(args.until_eof) and is_start_cancelled(is_embedded=bool(args.embedded))
+            return bool(args.until_eof) and is_start_cancelled(is_embedded=args.embedded is not None)
 
         choose_addresses = partial(wait_for_addresses, is_cancelled=is_cancelled)
     try:

@@ -4,7 +4,8 @@ import os
 import re
 import socket
 import time
-from collections.abc import Generator, Mapping, Sequence
+import zlib
+from collections.abc import Generator, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -22,6 +23,9 @@ _POLL_S = 0.5
 
 _PORT_RANGE = re.compile(r"(.*:)([0-9]{1,5})-([0-9]{1,5})")
 _PORT_MAX = 65_535
+# Linux and macOS both hand these out as free ports. Linux prefers the even ones for outgoing connections.
+_DERIVED_PORTS = range(49_153, 61_000, 2)
+_NAMESAKES_MAX = 64  # further programs with the same name on one host get random ports
 
 
 def bind_candidates(
@@ -29,9 +33,9 @@ def bind_candidates(
 ) -> Generator[tuple[str, str]]:
     """Yield `(listen, advertise)` pairs to try in order, given the settings of the section `node`.
 
-    Without `listen`, yield a few free ports. For a port range, yield the free ports, each reserved until the
-    generator is advanced or closed. A single address is yielded unchecked. `advertise` is "" where the listen
-    address will do. Raise NodeFailed if an interface or network gets no address within a minute.
+    Without `listen`, yield the free ones of `_derive_ports`, and then a few others. For a port range, yield
+    the free ports. A single address is yielded unchecked. `advertise` is "" where the listen address will do.
+    Raise NodeFailed if an interface or network gets no address within a minute.
     """
     listen = normalize_listen(str(node.get("listen", "")))
     advertise = normalize_ip_port(str(node.get("advertise", "")))
@@ -40,6 +44,9 @@ def bind_candidates(
     join = [normalize_host_port(seed) for text in seeds for seed in split_words(str(text))]
     if not listen:
         ip = detect_own_ip(join, resolve_timeout_s) if join or has_secret else "127.0.0.1"
+        # A node on loopback may move to another IP, and keeps its port then. So that must be free on all.
+        ports = (port for port in _derive_ports(node.get("name"), join) if can_bind(f"0.0.0.0:{port}"))
+        yield from _reserve_each((str(Address(ip, port)), advertise) for port in ports)
         yield from ((pick_free_address(ip), advertise) for _ in range(_PORT_TRIES))
         return
     candidates = [(text, advertise) for text in expand_port_range(listen)]
@@ -49,13 +56,30 @@ def bind_candidates(
     if len(candidates) == 1:
         yield candidates[0]
         return
+    yield from _reserve_each(candidates)
+    # A port that another program reserved is free again if that program's node failed to start.
+    yield from (candidate for candidate in candidates if can_bind(candidate[0]))
+
+
+def _derive_ports(name: object, seeds: Sequence[str]) -> list[int]:
+    """Return the ports that a program tries at every start, so that it is the same member as before.
+
+    The seeds count, or else two clusters on one host, such as parallel tests, would merge by taking over each
+    other's addresses. A change to this function would move the keys of all users.
+    """
+    if not (name and seeds):
+        return []
+    first = zlib.crc32(ascii([name, sorted({*seeds})]).encode())
+    return [_DERIVED_PORTS[(first + step) % len(_DERIVED_PORTS)] for step in range(_NAMESAKES_MAX)]
+
+
+def _reserve_each(candidates: Iterable[tuple[str, str]]) -> Generator[tuple[str, str]]:
+    """Yield the candidates that are free, each reserved until the generator is advanced or closed."""
     for candidate in candidates:
         reserved = reserve_address(candidate[0]) if can_bind(candidate[0]) else None
         if reserved is not None:
             with reserved:
                 yield candidate
-    # A port that another program reserved is free again if that program's node failed to start.
-    yield from (candidate for candidate in candidates if can_bind(candidate[0]))
 
 
 def _apply_rules(rules: Sequence[ListenRule], join: Sequence[str], timeout_s: float) -> list[tuple[str, str]]:

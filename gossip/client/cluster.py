@@ -1,6 +1,7 @@
 """`Cluster`, the blocking API with which a program joins a cluster, reads its members and messages them."""
 
 import json
+import time
 import weakref
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from os import PathLike
@@ -8,7 +9,7 @@ from types import TracebackType
 from typing import Any, NoReturn, Self, overload
 
 from gossip.client.arguments import merge_settings, normalize_tags
-from gossip.client.connection import connect_to_node
+from gossip.client.connection import NodeNotListening, connect_to_node
 from gossip.client.event_queue import Events
 from gossip.client.members import (
     NOBODY_ADDRESS,
@@ -27,13 +28,15 @@ from gossip.client.process import NodeProcess
 from gossip.client.queries import QueryHandler, QueryHandlers
 from gossip.client.rendezvous import MemberSelection
 from gossip.client.session import NodeSession, Session
-from gossip.client.snapshot import MemberSnapshot
+from gossip.client.snapshot import MemberSnapshot, narrow_by_name
 from gossip.client.timeouts import Deadline
+from gossip.client.values import format_tag, to_plain
 from gossip.common.control.client import ControlClient
 from gossip.core.text import normalize_text
 from gossip.core.views.selection import build_query, select
 
 _CHANGE_VISIBLE_TIMEOUT_S = 1.0
+_ATTACH_POLL_S = 0.1
 _NO_WAIT_RESOLVE_TIMEOUT_S = 0.1  # the longest that DNS may block `Cluster(wait=False)`
 _QUERY_TIMEOUT_MAX_S = 600.0  # the longest timeout that a node accepts for a query
 _NOBODY_PROBLEM = "no member is in service"
@@ -67,6 +70,7 @@ class Members:
         """Return the live members that have these tags, this node included.
 
         Suspect and unhealthy members count as live. An empty tag value selects members without that tag.
+        `name` selects by the members' names, unless a member has a tag `name`.
         The call does not block, except for a few milliseconds the first time in a forked process.
 
         >>> len(cluster.members(role="cache")), len(cluster.members(role="db"))
@@ -84,8 +88,8 @@ class Members:
         >>> cluster.discover(role="cache") == [cluster.me]
         True
         """
-        query = build_query(normalize_tags(tags), port_tag)
-        return select(self.session.snapshot.list_discoverable(), query, self.me.policy)
+        hosts, required = narrow_by_name(self.session.snapshot.list_discoverable(), normalize_tags(tags))
+        return select(hosts, build_query(required, format_tag(port_tag)), self.me.policy)
 
     def instances(self, service: str) -> list[Instance]:
         """Return the instances of a named service that should get traffic, by the same rule as `discover`.
@@ -115,8 +119,9 @@ class Members:
         """Return the owner of `key` among the members in service that have these tags.
 
         A member is in service unless it is failing, drained or starting; this node must also have joined. If
-        no member with the tags is in service, return a placeholder that is false and equals no member. Its
-        host is `nobody.invalid`, so connections to it fail. Raise NoMember if no live member has the tags.
+        none is, choose among those that are only failing. Without those too, return a placeholder that is
+        false and equals no member. Its host is `nobody.invalid`, so connections to it fail. Raise NoMember
+        if no live member has the tags.
 
         Owners are chosen by rendezvous hashing, so all nodes with the same view agree. This is not a lock:
         while views differ, for example during a partition, two nodes can name different owners.
@@ -132,10 +137,10 @@ class Members:
         return _build_placeholder(selection, tags) if owner is None else owner
 
     def owners(self, key: object, /, **tags: str) -> list[Member]:
-        """Return the members in service with these tags, in their order of preference for `key`.
+        """Return the members among which `owner` chooses, in their order of preference for `key`.
 
         The first is the `owner`. If it does not respond, try the next member, which inherits the key if the
-        owner is dead. The list is empty if no such member is in service.
+        owner is dead. The list can be empty.
 
         >>> cluster.owners("user:42", role="cache")[:2] == [cluster.me]
         True
@@ -153,6 +158,8 @@ class Members:
         True
         """
         selection = self.session.snapshot.select(tags)
+        if isinstance(self.session, NodeSession):
+            self.session.warn_once_if_forked()
         return selection.oldest() or _build_placeholder(selection, tags)
 
 
@@ -187,9 +194,10 @@ class Cluster(Members):
 
         join: seed members, as `host:port`. One reachable seed is enough.
         listen: this node's `ip:port`. `:5001` listens on all interfaces, and `10.0.0.5:5001-5008` takes the
-            first free port of the range. The default is any free port on the interface that routes to the
-            seeds, or on loopback if there are neither seeds nor a secret. For an interface or a network,
-            such as `wg0` or `100.64.0.0/10:5001`, the call waits up to a minute for an address.
+            first free port of the range. The default is the interface that routes to the seeds, or loopback
+            without seeds and secret; and a free port, the same at each start with the same name and seeds.
+            For an interface or a network, such as `wg0` or `100.64.0.0/10:5001`, the call waits up to a
+            minute for an address.
         name, state, tags: what the node announces about itself. The state is a digit from 0 to 9.
         secret: the path of a file with the cluster secret, or with a pass for this host.
         settings: other settings by section, as in docs/SETTINGS.md: `{"gossip": {"interval_s": 1.0}}`.
@@ -212,15 +220,16 @@ class Cluster(Members):
             _start_session(session, link, join_s)
             return
         own_tags = Tags({tag: value for tag, value in merged["tags"].items() if value})
-        me = Member(process.address, name=name, state=state, tags=own_tags, health="suspect")
+        me = Member(process.address, to_plain(name), to_plain(state), own_tags, health="suspect")
         session.start(process.start, MemberSnapshot({me.address: me}, own_address=me.address))
 
     @classmethod
-    def attach(cls, where: str | None = None) -> Self:
+    def attach(cls, where: str | PathLike[str] | None = None, *, wait_s: float = 5.0) -> Self:
         """Connect to a node that is already running. Closing the Cluster leaves the node running.
 
         where: the node's `ip:port`, or the path of its control socket. The default is the only running
             node: one of this user's, or the host's gossipd service.
+        wait_s: the longest wait for a node that is not running, as during its restart, to start and join.
 
         Raise NodeGone if the node cannot be reached or has too many clients. If the node goes down later, the
         Cluster logs a warning and reconnects when it is back, even at another address. Meanwhile `members()`
@@ -230,10 +239,20 @@ class Cluster(Members):
         ...     same.members() == cluster.members()
         True
         """
-        link = connect_to_node(where)
+        deadline = Deadline(wait_s)
+        has_waited = False
+        while True:
+            try:
+                link = connect_to_node(to_plain(where))
+                break
+            except NodeNotListening:
+                if not deadline.remaining_s:
+                    raise
+            has_waited = True
+            time.sleep(_ATTACH_POLL_S)
         session = NodeSession(link.target, link.address)
         cluster = cls.from_session(session)
-        _start_session(session, link, join_s=0.0)
+        _start_session(session, link, join_s=deadline.remaining_s if has_waited else 0.0)
         return cluster
 
     @classmethod
@@ -285,7 +304,7 @@ class Cluster(Members):
     def leave(self) -> None:
         """Make the node leave the cluster gracefully and stop, even if this program only attached to it.
 
-        The Cluster is closed afterwards.
+        If this Cluster started the node, its peers do not expect it back. The Cluster is closed afterwards.
 
         >>> Cluster().leave()
         """
@@ -346,7 +365,8 @@ class Cluster(Members):
 
         >>> cluster.set_state(7)
         """
-        self._update_own_member(lambda me: str(me.state) == str(state), "state", str(state))
+        digit = str(to_plain(state))
+        self._update_own_member(lambda me: str(me.state) == digit, "state", digit)
 
     def set_tags(self, **tags: str | None) -> None:
         """Set the given tags of this node and keep its other tags. A value of None removes the tag.

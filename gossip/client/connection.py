@@ -16,7 +16,7 @@ from gossip.common.control.client import (
 )
 from gossip.common.control.finder import NodeFinder
 from gossip.common.control.sockets import SocketError
-from gossip.common.control.targets import locate_node
+from gossip.common.control.targets import NoNodeError, locate_node
 
 
 class NodeNotListening(NodeGone):
@@ -43,7 +43,8 @@ def connect_to_node(where: NodeFinder | str | None) -> ControlClient:
     except ClientRefusedError as error:
         raise NodeFull(str(error)) from None
     except SocketError as error:
-        is_missing = getattr(error.__cause__, "errno", None) in (ENOENT, ECONNREFUSED)
+        errno = getattr(error.__cause__, "errno", None)
+        is_missing = isinstance(error, NoNodeError) or errno in (ENOENT, ECONNREFUSED)
         raise (NodeNotListening if is_missing else NodeGone)(str(error)) from None
     except OSError as error:  # such as running out of file descriptors
         raise NodeGone(f"the node can't be reached: {error.strerror or error}") from None

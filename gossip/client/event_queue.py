@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from gossip.client.callbacks import run_callback
 from gossip.client.members import Event, EventsLost, GossipError, Member, NodeGone
+from gossip.client.snapshot import narrow_by_name
 from gossip.client.timeouts import to_lock_timeout
 
 _WAKE_DESCRIPTION = "the `wake` callback of events()"
@@ -73,8 +74,10 @@ class Events(BlockingIterator[Event]):
 
         `about` lists the members that the event concerns, for the tag filter. None bypasses the filter.
         """
-        if self._tags and about is not None and not any(member.has(self._tags) for member in about):
-            return
+        if self._tags and about is not None:
+            named, tags = narrow_by_name(about, self._tags)
+            if not any(member.has(tags) for member in named):
+                return
         with self._changed:
             if len(self._events) == self._size:
                 self._events.popleft()

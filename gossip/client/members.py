@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from time import time
 from typing import TYPE_CHECKING, Any, Literal, NoReturn
 
+from gossip.client.values import format_tag
 from gossip.common.control.rows import MemberRow
 from gossip.core.views.selection import (
     AVAILABLE,
@@ -112,7 +113,7 @@ class Member:
         >>> Member("10.0.0.7:5001", tags={"role": "cache", "zone": "eu"}).has({"role": "cache"})
         True
         """
-        return all(self.tags.get(name, "") == value for name, value in tags.items())
+        return all(self.tags.get(name, "") == format_tag(value) for name, value in tags.items())
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,13 +28,16 @@ from gossip.client.callbacks import LOG
 from gossip.client.connection import connect_to_node, to_native_socket
 from gossip.client.members import NodeFailed, NodeGone
 from gossip.client.signals import run_before_fatal_signal
-from gossip.client.subprocesses import gossipd_command, last_line, wait_or_kill
+from gossip.client.subprocesses import GOSSIPD_SCRIPT, gossipd_command, last_line, wait_or_kill
+from gossip.common.addressing.listen import normalize_listen, parse_listen_rule
 from gossip.common.control.client import ControlClient
-from gossip.common.util.lifeline import ANY_PORT, EMBEDDED_OPTION, PROGRAM_FAILED, PROGRAM_FINISHED
+from gossip.common.control.targets import list_sockets
+from gossip.common.util.lifeline import ALL_IPS, ANY_IP, ANY_PORT, EMBEDDED_OPTION, ProgramState
 from gossip.common.util.memory_file import open_memory_file
 from gossip.common.util.python_settings import format_settings_option
 from gossip.core.bounded_dict import put_bounded
 from gossip.core.text import format_count, printable
+from gossip.core.wire.address import try_parse_address
 
 _START_TIMEOUT_S = 60.0  # starting a program on a busy host can take this long
 _POLL_S = 0.005
@@ -50,7 +53,7 @@ class NodeProcess:
     """A node's child process.
 
     `address` is the node's advertised address. `where` is what `connect_to_node` takes: the same address, or
-    the path of the control socket if one is configured. Both can change while `start` retries.
+    the path of the control socket if one is configured. Both change if `start` retries, or the node moves.
     """
 
     address: str
@@ -61,8 +64,13 @@ class NodeProcess:
         """Choose the node's address and install the signal handlers. The process is not started yet.
 
         `resolve_timeout_s` limits the DNS lookups of the seeds. Raise NodeFailed if no port of the range is
-        free, the range is invalid, or the control socket is disabled.
+        free, the range is invalid, the control socket is disabled, or the program is packed.
         """
+        if not GOSSIPD_SCRIPT.is_file():
+            raise NodeFailed(
+                f"the node needs {GOSSIPD_SCRIPT}, which a packed program (PyInstaller, zipapp) lacks; "
+                "run gossipd on the host, and use Cluster.attach()"
+            )
         # Without a section `log`, the node writes its warnings to stdout, which goes to the logger `gossip`.
         log = settings.get("log", {"level": "warning", "levels": ["pull=error"]})
         if isinstance(log, dict) and log.get("format") == "console" and log.get("file", "") in ("", "-"):
@@ -74,6 +82,7 @@ class NodeProcess:
         listen = str(self._node.get("listen", ""))
         if not listen or len(expand_port_range(listen)) > 1:
             self._options.append(ANY_PORT)
+        chooses_ip = self._node.get("join") and not self._node.get("advertise") and _is_without_ip(listen)
         self._settings = {**settings, "log": log, "node": self._node}
         self._socket = settings.get("control", {}).get("socket", "auto")
         if not self._socket:
@@ -88,6 +97,10 @@ class NodeProcess:
         )
         if not self._choose_next_address():
             raise NodeFailed(f"listen={self._node['listen']!r}: all of these ports are in use")
+        address = try_parse_address(self.address)
+        self._may_move = bool(chooses_ip and address and address.is_loopback)
+        if self._may_move:
+            self._options.append(ALL_IPS if listen else ANY_IP)
         install_signal_handlers()
         if _is_uwsgi_master():
             warning = (
@@ -127,9 +140,12 @@ class NodeProcess:
         listen, advertise = candidate
         self._node["listen"] = listen
         self._node["advertise"] = advertise
-        self.address = advertise or listen
-        self.where = self.address if self._socket == "auto" else str(self._socket)
+        self._set_address(advertise or listen)
         return True
+
+    def _set_address(self, address: str) -> None:
+        self.address = address
+        self.where = address if self._socket == "auto" else str(self._socket)
 
     def _start(self) -> ControlClient:
         """Make one attempt to spawn the node, connect to it and forward its log. Raise NodeFailed."""
@@ -154,26 +170,19 @@ class NodeProcess:
                 link = self._connect(self._popen, stderr.fileno())
             start_log_forwarding(to_native_socket(log))
             return link
-        except BaseException:
+        except BaseException as error:
             log.close()
             self._close_lifeline()
+            if isinstance(error, OSError):  # such as an embedded Python without an interpreter's file
+                raise NodeFailed(f"the node at {self.address} didn't start: {error}") from None
             raise
         finally:
             node_stdout.close()
 
     def _connect(self, popen: subprocess.Popen[bytes], stderr_fd: int) -> ControlClient:
-        """Poll until the control socket of this very process answers, and return the connection.
-
-        Raise NodeFailed on timeout or if the node exits, quoting the last line of the file `stderr_fd`.
-        """
-        deadline = time.monotonic() + _START_TIMEOUT_S
-        while popen.poll() is None and time.monotonic() < deadline:
-            with suppress(NodeGone):
-                link = connect_to_node(self.where)
-                if link.pid == popen.pid:
-                    return link
-                link.close()  # another node has this address; ours will exit with an error
-            time.sleep(_POLL_S)
+        """Return a connection to the starting node. Raise NodeFailed, with the last line of `stderr_fd`."""
+        if link := self._wait_for_link():
+            return link
         if popen.poll() is None:
             wait_or_kill(popen, 0)
             raise NodeFailed(
@@ -183,13 +192,46 @@ class NodeProcess:
         reason = error_line.removeprefix("gossipd: ") or f"exit status {popen.returncode}"
         raise NodeFailed(f"the node at {self.address} didn't start: {reason}")
 
-    def begin_stop(self) -> None:
+    def find_moved_node(self) -> ControlClient | None:
+        """Wait for a node that starts again at another address, and connect. Return None if it has exited."""
+        return self._wait_for_link() if self._may_move else None
+
+    def _wait_for_link(self) -> ControlClient | None:
+        """Poll until a control socket of this very process answers. Return None on timeout or its exit."""
+        deadline = time.monotonic() + _START_TIMEOUT_S
+        suffix = f"_{self.address.rpartition(':')[2]}"  # a node that moves keeps its port
+        while self._is_running() and time.monotonic() < deadline:
+            moved = (
+                [str(path) for path in list_sockets() if path.stem.endswith(suffix)] if self._may_move else []
+            )
+            for where in (self.where, *moved):
+                with suppress(NodeGone):
+                    link = connect_to_node(where)
+                    if link.pid == self.pid:
+                        if self._may_move:
+                            self._set_address(link.address)
+                        return link
+                    link.close()  # another node has this address or port
+            time.sleep(_POLL_S)
+        return None
+
+    def _is_running(self) -> bool:
+        if self.is_own:
+            return self._popen is not None and self._popen.poll() is None
+        try:
+            os.kill(self.pid, 0)
+        except OSError as error:
+            return isinstance(error, PermissionError)  # a forked child may have dropped its rights
+        return True
+
+    def begin_stop(self, state: ProgramState = ProgramState.FINISHED) -> None:
         """Make the node leave gracefully. Does not wait."""
-        has_failed = isinstance(self.exit_error, Exception)  # unlike SystemExit or KeyboardInterrupt
+        if isinstance(self.exit_error, Exception):  # unlike SystemExit or KeyboardInterrupt
+            state = ProgramState.FAILED
         self._is_stopping = True
         if self in _running:
             with suppress(OSError):  # another thread has just closed it
-                os.write(self._lifeline, PROGRAM_FAILED if has_failed else PROGRAM_FINISHED)
+                os.write(self._lifeline, state.value)
 
     def wait_for_exit(self) -> None:
         """Wait a while for the node's exit. Safe in a signal handler, because it avoids Popen's lock."""
@@ -223,6 +265,14 @@ class NodeProcess:
         if self._popen is not None:
             # Keeps Popen from signalling or awaiting a process that is not our child.
             self._popen.returncode = 0
+
+
+def _is_without_ip(listen: str) -> bool:
+    """Return whether `listen` leaves the choice of the advertised IP to the library."""
+    with suppress(ValueError):  # the node reports an invalid value
+        rule = parse_listen_rule(expand_port_range(normalize_listen(listen))[0], "") if listen else None
+        return not listen or (rule is not None and not rule.selector)
+    return False
 
 
 def _is_uwsgi_master() -> bool:
@@ -286,6 +336,8 @@ def _describe_event(event: dict[str, Any]) -> str:
             return printable(f"{member} {_describe_health(event)}")
         case {"event": "drain_resumed"}:
             return printable(f"this node {_describe_health(event)}; `gossipd undrain` returns it to service")
+        case {"event": "not_called", "address": address}:
+            return printable(f"no member connects to this node; open TCP port {address.rpartition(':')[2]}")
         case {"event": "member_unsteady", "changes": changes}:
             return printable(f"{member} is flapping: its status changed {changes} times in 5 minutes")
     details = ", ".join(f"{key} {value}" for key, value in event.items() if key not in _COMMON_FIELDS)

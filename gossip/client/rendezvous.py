@@ -27,8 +27,9 @@ class MemberSelection:
     """The members of one snapshot that match one tag filter, with lookups of owners and the oldest member.
 
     `tagged` has all of them, and `members` those that may own keys and lead. `added_at` and `revision` are
-    those of the MemberSnapshot. Derived data is cached without a lock, because a forked child could inherit a
-    lock that nobody will release.
+    those of the MemberSnapshot. `rule` says how `members` were chosen: under another rule, a member can be a
+    candidate without having changed, so a cached owner does not count. Derived data is cached without a lock,
+    because a forked child could inherit a lock that nobody will release.
     """
 
     def __init__(
@@ -38,7 +39,9 @@ class MemberSelection:
         added_at: Mapping[str, int],
         revision: int,
         owner_cache: OwnerCache,
+        rule: object = None,
     ) -> None:
+        self._rule = rule
         self.tagged = tagged
         self.members = members
         self._added_at = added_at
@@ -49,7 +52,9 @@ class MemberSelection:
 
     def with_owner_cache(self, owner_cache: OwnerCache) -> MemberSelection:
         """Return a selection of the same members that uses `owner_cache` instead of the shared cache."""
-        return MemberSelection(self.tagged, self.members, self._added_at, self._revision, owner_cache)
+        return MemberSelection(
+            self.tagged, self.members, self._added_at, self._revision, owner_cache, self._rule
+        )
 
     def owner(self, key: object) -> Member | None:
         """Return the member with the highest score for `key`, or None if there are no members.
@@ -62,10 +67,10 @@ class MemberSelection:
         index = self._index or self._build_index()
         cached = self._owner_cache.get(encoded)
         is_later = cached is not None and cached.revision > self._revision  # cached from a newer snapshot
-        if cached is None or is_later or cached.address not in index.positions:
+        if cached is None or is_later or cached.rule != self._rule or cached.address not in index.positions:
             scores = index.scores(encoded)
             best = max(scores)
-            cached = CachedOwner(self._revision, best, self.members[scores.index(best)].address)
+            cached = CachedOwner(self._revision, best, self.members[scores.index(best)].address, self._rule)
             self._owner_cache[encoded] = cached
         elif cached.revision < index.newest[0][0]:
             cached = self._rescore_newcomers(encoded, cached, index)
@@ -96,7 +101,7 @@ class MemberSelection:
             if hashed.digest() > highest:
                 address = self.members[position].address
                 highest = hashed.digest()
-        return CachedOwner(self._revision, highest, address)
+        return CachedOwner(self._revision, highest, address, self._rule)
 
     def _build_index(self) -> _ScoreIndex:
         """Build, cache and return the per-member data for scoring keys."""
@@ -156,11 +161,12 @@ def encode_key(key: object) -> bytes:
 
 
 class CachedOwner(NamedTuple):
-    """The owner of a key and its score, among the members of snapshot `revision`."""
+    """The owner of a key and its score, among the members that `rule` chose in snapshot `revision`."""
 
     revision: int
     score: bytes
     address: str
+    rule: object
 
 
 class OwnerCache(dict[bytes, CachedOwner]):

@@ -79,14 +79,16 @@ class Replica:
         allow: Sequence[str] = (),
         *,
         has_joined: bool = True,
+        is_unreached: bool = False,
     ) -> None:
         """Replace the members by the node's full list, and emit events for the differences.
 
         Rows received since `begin_full_sync` override the list. A member that is not listed is reported as
         dead, unless it is `unverified` or outside the node's `allow`. A frozen replica discards the list.
 
-        `has_joined` is the node's verdict. Once true, it holds for as long as the node's process runs.
-        Otherwise a first worker would drop its keys while it probes the second.
+        `has_joined` is the node's verdict. Once true, it holds for as long as the node's process runs, or a
+        first worker would drop its keys while it probes the second. Only `is_unreached` ends it: the cluster
+        has grown to other hosts, and they cannot see this member.
         """
         current = {row.address: row for row in map(MemberRow, rows)} | (self._rows_since_request or {})
         self._rows_since_request = None
@@ -113,7 +115,7 @@ class Replica:
             events += self._diff_row(row, changes)
         retained = {address: host for address, row in current.items() if (host := self._read_retained(row))}
         had_joined = self.snapshot.has_joined
-        has_joined = has_joined or (had_joined and not self._has_restarted(changes))
+        has_joined = has_joined or (had_joined and not is_unreached and not self._has_restarted(changes))
         self._publish(changes, events, retained, has_joined)
         if has_joined != had_joined:
             for subscriber in self.subscribers:

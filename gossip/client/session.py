@@ -20,6 +20,7 @@ from gossip.client.queries import QueryHandlers
 from gossip.client.snapshot import MemberSnapshot
 from gossip.client.timeouts import to_lock_timeout
 from gossip.common.control.client import ControlClient
+from gossip.common.util.lifeline import ProgramState
 
 _FIRST_SYNC_TIMEOUT_S = 30.0
 _SETTLE_S = 2.0  # for a seed that starts at the same time, and for health checks
@@ -59,6 +60,7 @@ class NodeSession:
         self._process = process
         self._feeds: dict[int, Feed] = {}  # by pid; entries of other pids were inherited through a fork
         self._finalizer: Any = None
+        self._warned_pid = os.getpid()  # the process that needs no warning about a fork
         self.is_closed = False
         self._is_abandoned = False
 
@@ -109,7 +111,7 @@ class NodeSession:
         feed.is_settled.wait(_SETTLE_S if join_s is None else to_lock_timeout(join_s))
         if join_s is None and not feed.replica.snapshot.has_joined:
             feed.has_join_verdict.wait(_JOIN_VERDICT_TIMEOUT_S)
-        if feed.is_closed or feed.replica.snapshot.has_joined:
+        if feed.is_closed or feed.replica.snapshot.has_joined or feed.has_reported_unreached:
             return
         if feed.replica.is_alone:
             reason = feed.incomplete_reason or "no seed has responded"
@@ -122,6 +124,16 @@ class NodeSession:
     def snapshot(self) -> MemberSnapshot:
         """The current members. Raises NodeGone or NodeFailed as `_live_feed` does."""
         return self._live_feed().replica.snapshot
+
+    def warn_once_if_forked(self) -> None:
+        """Warn in each forked child that `oldest` elects a member, and not a process."""
+        if self._warned_pid != os.getpid():
+            self._warned_pid = os.getpid()
+            LOG.warning(
+                "this forked process is the same member (%s) as its parent and siblings, so they all get the "
+                "same answer from oldest(); to elect one process, give each its own Cluster() after the fork",
+                self.address,
+            )
 
     def run_command(self, *words: str, is_slow: bool = False) -> list[str]:
         """Run a shell command on the node and return its output; see `Feed.run_command`."""
@@ -141,6 +153,8 @@ class NodeSession:
             feed = self._live_feed()
             feed.run_command("stop")
             feed.wait_for_disconnect()
+        else:
+            self.process.begin_stop(ProgramState.LEFT)
         self.close()
 
     def close(self) -> None:
@@ -217,6 +231,8 @@ class NodeSession:
                 snapshot = latest.replica.snapshot
             new = Feed(self._finder if self._process is None else self.where, self.address, pid, snapshot)
             new.is_inherited = connect is None
+            if self._process is not None:
+                new.find_moved_node = self._process.find_moved_node
             feed = self._feeds.setdefault(own_pid, new)
             if feed is new:
                 release_inherited_nodes()

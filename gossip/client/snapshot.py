@@ -1,6 +1,6 @@
 """An immutable snapshot of the live members, which the program's threads read without locks."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from time import monotonic
 from typing import NamedTuple
@@ -9,6 +9,7 @@ from gossip.client.members import (
     Member,
 )
 from gossip.client.rendezvous import MemberSelection, OwnerCache
+from gossip.client.values import format_tag
 from gossip.core.views.selection import Availability, Fallback, Policy, Query, Tier, select
 
 _CACHED_FILTERS_MAX = 100  # how many different tag filters are cached
@@ -47,8 +48,8 @@ class MemberSnapshot:
     ) -> None:
         """Create a snapshot.
 
-        added_at: for each address, the revision in which that member joined, or last changed its tags or
-            its right to own keys.
+        added_at: for each address, the revision in which that member joined, or last changed its name,
+            its tags or its right to own keys.
         revision: increases by one with each successor.
         owner_caches: an OwnerCache per tag filter, shared with earlier and later snapshots.
         own_address: the address of the node whose view this is, or "" before the first sync.
@@ -114,25 +115,29 @@ class MemberSnapshot:
 
     def select(self, tags: Mapping[str, object]) -> MemberSelection:
         """Return the members with these tags, cached per filter. "" or None matches a missing tag."""
-        tag_filter = tuple([(name, "" if value is None else str(value)) for name, value in tags.items()])
+        tag_filter = tuple([(name, format_tag(value)) for name, value in tags.items()])
         selection = self._selections.get(tag_filter)
         if selection is None:
             if len(self._selections) >= _CACHED_FILTERS_MAX:
                 self._selections = {}
             if len(self._owner_caches) >= _CACHED_FILTERS_MAX:
                 self._owner_caches.clear()
-            required = dict(tag_filter)
-            tagged = [member for member in self.members.values() if member.has(required)]
-            query = Query(tag_filter)
-            workers = [member for member in tagged if self._may_work(member, query)]
+            named, required = narrow_by_name(self.members.values(), dict(tag_filter))
+            tagged = [member for member in named if member.has(required)]
+            query = Query(tuple(required.items()))
+            # If a full disk fails a check on every host, some host must still run the job that cleans it.
+            for fail_open in (False, True):
+                workers = [member for member in tagged if self._may_work(member, query, fail_open=fail_open)]
+                if workers:
+                    break
             owner_cache = self._owner_caches.setdefault(tag_filter, OwnerCache())
             selection = self._selections[tag_filter] = MemberSelection(
-                tagged, workers, self._added_at, self._revision, owner_cache
+                tagged, workers, self._added_at, self._revision, owner_cache, (fail_open, len(required))
             )
         return selection
 
-    def _may_work(self, member: Member, query: Query) -> bool:
-        """Return whether a member that matches `query` may own keys and lead.
+    def _may_work(self, member: Member, query: Query, *, fail_open: bool) -> bool:
+        """Return whether a member that matches `query` may own keys and lead; with `fail_open`, if failing.
 
         Only what the member says of itself counts, because every node has the same record of it. If this
         node's policy counted, or that it finds the member flapping, two nodes would name different owners.
@@ -142,9 +147,20 @@ class MemberSnapshot:
         if not member.availability.problems:
             return True
         reported = replace(member, availability=Availability(problems=member.availability.problems))
-        return bool(select([reported], query, Policy(fail_open=False)))
+        return bool(select([reported], query, Policy(fail_open=fail_open)))
+
+
+def narrow_by_name(
+    members: Collection[Member], tags: Mapping[str, str]
+) -> tuple[Collection[Member], Mapping[str, str]]:
+    """Apply a filter `name` to the members' names, unless one has such a tag. Also return the rest."""
+    name = tags.get("name")
+    if not name or any("name" in member.tags for member in members):
+        return members, tags
+    others = {tag: value for tag, value in tags.items() if tag != "name"}
+    return [member for member in members if member.name == name], others
 
 
 def _worker_fields(member: Member) -> tuple[object, ...]:
     """Return the values whose change can make a member the owner of further keys."""
-    return member.tags, member.availability.problems
+    return member.name, member.tags, member.availability.problems

@@ -86,7 +86,7 @@ def _open_shell(target: str | None, only: str = "") -> int:
         defaults = error.settings.shell
     try:
         with progress_note(lambda: f"waiting for {target or 'the node'} to respond"):
-            client = open_client(target)
+            client = open_client(target, only_reads=bool(only))
             settings = _adopt_shell_settings(client, defaults)
     except SocketError as error:
         return report_socket_error(error)

@@ -25,7 +25,12 @@ from gossip.common.control.progress import progress_note
 from gossip.common.control.sockets import SocketError
 from gossip.common.control.targets import AmbiguousNodeError, connect_to_node
 from gossip.common.usage.arguments import CommandLineParser
-from gossip.common.usage.command_names import LIVE_COMMANDS, READ_ONLY_COMMANDS, is_shell_command
+from gossip.common.usage.command_names import (
+    LIVE_COMMANDS,
+    READ_ONLY_COMMANDS,
+    SHOWING_COMMANDS,
+    is_shell_command,
+)
 from gossip.common.util.folding import fold_departed
 from gossip.common.util.terminal import print_error, print_lines_to, print_note, redirect_to_null, write_lines
 from gossip.core.text import printable
@@ -155,10 +160,12 @@ def _run_remote_command(line: str | Sequence[str], target: str | None) -> int:
     """
     name, *more = line.split() if isinstance(line, str) else line
     is_help = name == "help" or more in (["-h"], ["--help"])
+    is_query = name in SHOWING_COMMANDS and more in ([], ["--json"])
+    only_reads = name in READ_ONLY_COMMANDS or is_query or is_help
     try:
         with (
             progress_note(lambda: _progress_message(line)) as cancel_progress,
-            closing(ControlClient(connect_to_node(target))) as client,
+            closing(ControlClient(connect_to_node(target, only_reads=only_reads))) as client,
         ):
             on_partial = (lambda message: _print_lines([message["line"]])) if name in LIVE_COMMANDS else None
             outcome = client.request(on_partial, do="run", line=line)

@@ -12,7 +12,7 @@ from contextlib import suppress
 from gevent.select import select
 from gevent.socket import wait_read
 
-from gossip.common.util.lifeline import PROGRAM_FAILED, STOP_SIGNALS
+from gossip.common.util.lifeline import STOP_SIGNALS, ProgramState
 from gossip.server.daemon import Daemon
 from gossip.server.log.daemon_events import ParentProgramExited
 from gossip.server.log.logger import NodeLog
@@ -54,10 +54,8 @@ def follow_program(daemon: Daemon, log: NodeLog) -> None:
     for signum in STOP_SIGNALS:
         signal.signal(signum, note_signal)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)  # `cli/main.py` blocked them during start-up
-    daemon.allows_final_leave = True
     message = _read_stdin()
-    if message.startswith(PROGRAM_FAILED) and daemon.can_return:
-        daemon.allows_final_leave = False
+    daemon.program = ProgramState(message[:1] or ProgramState.FINISHED)
     # `systemctl stop` can end a program without a message: it has no signal handler, or its own handler
     # finishes the work and then raises the signal again. That is an orderly stop, however long it takes.
     if message or was_signalled:

@@ -12,7 +12,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING
 
 import gevent
@@ -27,6 +27,7 @@ from gossip.common.config.loader import (
 )
 from gossip.common.config.sinks import needs_spool
 from gossip.common.util.disk import limit_disk_waits
+from gossip.common.util.lifeline import ALL_IPS, ANY_IP, ANY_PORT, ProgramState
 from gossip.common.util.program import program_command
 from gossip.common.util.system import raise_open_files_limit
 from gossip.common.util.terminal import print_error, print_lines_to
@@ -77,15 +78,17 @@ def run_node(
     *,
     shell: bool,
     until_eof: bool = False,
-    is_embedded: bool = False,
-    has_fixed_port: bool = True,
+    embedded: Sequence[str] | None = None,
     warnings: Sequence[str] = (),
 ) -> int:
     """Run one node until it stops, and return the exit status. See `run_daemons` for the options.
 
     `reread` loads the settings for a reload. If the node stops because its IP is outdated, the program starts
-    again in this process, and the call does not return. Raises the errors of `prepare_start`.
+    again in this process, and the call does not return. `embedded` has the values of `EMBEDDED_OPTION`, if
+    the library has started the node. Raises the errors of `prepare_start`.
     """
+    is_embedded = embedded is not None
+    has_fixed_port = ANY_PORT not in (embedded or ())
     with logging_early_failure(settings, shell=shell, rotates=reread.loaded.rotates_log_file):
         warnings = [printable(text) for text in (*warnings, *prepare_start(settings))]
     if is_embedded and has_program_ended():
@@ -94,6 +97,12 @@ def run_node(
     get_tls = partial(
         load_tls, settings.tls, advertised_address(settings), lambda _: None, allow_invalid_dates=True
     )
+    seed_watch = None
+    if embedded and {ANY_IP, ALL_IPS} & {*embedded} and advertised_address(settings).is_loopback:
+        from gossip.process.local_seed import LocalSeedWatch
+
+        seed_watch = LocalSeedWatch(settings, is_wildcard=ALL_IPS in embedded)
+        seed_watch.ask_seeds(cache(get_tls))
     try:
         with logging_early_failure(settings, shell=shell, rotates=reread.loaded.rotates_log_file):
             claim = claim_data_directory(settings, get_tls)  # before the log opens the spool
@@ -107,7 +116,10 @@ def run_node(
         drain_file = DrainFile(settings, has_fixed_port=has_fixed_port)
         daemon = Daemon(settings, node_log, reread=reread, claim=claim, drain_file=drain_file)
         daemon.has_fixed_port = has_fixed_port
+        daemon.program = ProgramState.RUNNING if is_embedded else None
         address_watch.start(daemon, claim.snapshot)
+        if seed_watch is not None:
+            seed_watch.start(daemon)
         claim = claim._replace(snapshot=None)  # or it would stay in memory for as long as the node runs
         return [daemon]
 
@@ -123,7 +135,7 @@ def run_node(
         warnings=warnings,
         on_stop_signal=address_watch.cancel_restart,
     )
-    address_watch.restart_if_moved()
+    (seed_watch or address_watch).restart_if_moved()
     return status
 
 

@@ -25,7 +25,7 @@ from gossip.core.snapshot import Snapshot, snapshot_for_copy
 from gossip.core.text import describe_error
 from gossip.core.wire.address import Address, split_host_port
 from gossip.core.wire.messages import ASK
-from gossip.core.wire.record import parse_record
+from gossip.core.wire.record import Record, parse_record
 from gossip.server.log import daemon_events
 from gossip.server.net.client import connect
 from gossip.server.net.signatures import Ed25519
@@ -159,10 +159,13 @@ class _Claimant:
         return moved_to
 
     def _probe(self, address: Address) -> bytes | None:
-        """Return the result of `_probe_public_key`, with this node's source IP and TLS policy."""
+        """Return the key of the node at `address`, b"" if it presents none, or None if it is unreachable."""
         listen_host = split_host_port(self._settings.node.listen)[0].strip("[]")
         source_ip = choose_source_ip(listen_host, self._store.address)
-        return _probe_public_key(address, source_ip_for(address, source_ip), self._get_tls())
+        records = ask_for_records(address, source_ip_for(address, source_ip), self._get_tls())
+        if records is None:
+            return None
+        return next((record.key for record in records if record.address == address), b"")
 
 
 def _claim_after_move(snapshot: Snapshot, address: Address, key_at_former: bytes | None) -> Claim:
@@ -189,17 +192,14 @@ def _set_spool_aside(directory: Path) -> None:
             set_files_aside(directory, files)
 
 
-def _probe_public_key(address: Address, source: str | None, tls: TlsPolicy | None) -> bytes | None:
-    """Return the public key of the node at `address`, b"" if it presents none, or None if it is unreachable.
-
-    The signature of the node's record is not verified.
-    """
+def ask_for_records(address: Address, source: str | None, tls: TlsPolicy | None) -> list[Record] | None:
+    """Return the unverified records in the reply of `address`, its own first; None if it is unreachable."""
     deadline = monotonic() + _PROBE_TIMEOUT_S
     reply = b""
     try:
         connection = connect(address, ASK, deadline, source, tls)
     except TlsError, ConnectionResetError:
-        return b""
+        return []
     except OSError:
         return None
     with closing(connection), suppress(OSError):
@@ -209,5 +209,4 @@ def _probe_public_key(address: Address, source: str | None, tls: TlsPolicy | Non
             if not chunk:
                 break
             reply += chunk
-    records = map(parse_record, reply.split(b"\n"))
-    return next((record.key for record in records if record is not None and record.address == address), b"")
+    return [*filter(None, map(parse_record, reply.split(b"\n")))]

@@ -1,18 +1,16 @@
-"""Keep a drain across restarts, whether or not the node has `node.data_dir`.
+"""Keep a drain across restarts of a node without `node.data_dir`.
 
 A drained node has a small JSON file in its user's state directory. The file's name is a digest of what
 identifies the node, so no other node finds it: the machine ID, the cluster, the node's name and its port. A
-name outlasts a change of IP. For a node without a name, the hostname and `node.listen` stand in. A node whose
-cluster name has changed takes over the file that it wrote at the same `node.listen`.
+name outlasts a change of IP. For a node without a name, the hostname and `node.listen` stand in.
 
-A snapshot holds the drain too, and the operator may add or remove the data directory at any restart. So the
-file names the directory that has the other copy. If the node is undrained while it runs without that
-directory, the file stays, without a reason, until it has cancelled the drain in that snapshot.
+A node that starts with a data directory moves the drain of such a file into its snapshot.
 """
 
 import errno
 import fcntl
 import os
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from hashlib import sha256
 from pathlib import Path
@@ -36,18 +34,17 @@ class _StoredDrain(msgspec.Struct, frozen=True):
 
     Attributes:
         since: When the drain began, in Unix seconds.
-        reason: The operator's reason, or None if the drain has ended.
-        data_dir: The `Origin.directory` whose snapshot may hold the drain, or "".
-        is_copy: Whether that snapshot was up to date. It then outranks the file, because a release that knows
-            no such file may have run `undrain` since.
-        listen: The `node.listen` of the node that wrote the file.
+        reason: The operator's reason. None, which only 0.17.0 wrote, ends the drain in the snapshot.
+        secrets: The names of the node's secrets. A node that shares none of them is in another cluster.
+        data_dir: The `Origin.directory` of a node of 0.17.0, which wrote this file beside its snapshot.
+        is_copy: Whether that snapshot was up to date, and so outranks the file.
     """
 
     since: int = 0
     reason: str | None = ""
+    secrets: tuple[str, ...] = ()
     data_dir: str = ""
     is_copy: bool = False
-    listen: str = ""
 
 
 class DrainFile:
@@ -70,15 +67,17 @@ class DrainFile:
     def exists(self) -> bool:
         return self._stored is not None
 
-    def restore(self, name: str, snapshot: Snapshot | None) -> tuple[Snapshot | None, FailingCheck | None]:
+    def restore(
+        self, name: str, secrets: Sequence[str], snapshot: Snapshot | None
+    ) -> tuple[Snapshot | None, FailingCheck | None]:
         """Read the file of the node called `name`. Return the snapshot to start from, and a drain to add."""
         if not (self._has_fixed_port or name):
             return snapshot, None
-        self._adopt(self._find(name))
+        self._adopt(self._locate(name), secrets)
         stored = self._stored
         if stored is None:
             return snapshot, None
-        if snapshot is not None and stored.data_dir == self._data_dir:
+        if snapshot is not None and stored.data_dir:
             if stored.is_copy:
                 return snapshot, None
             snapshot = replace(snapshot, identity=snapshot.identity.without_drain())
@@ -89,34 +88,32 @@ class DrainFile:
         self._lock.close()
 
     def store(
-        self, name: str, drain: FailingCheck | None, *, is_in_snapshot: bool, is_name_shared: bool
+        self, name: str, secrets: Sequence[str], drain: FailingCheck | None, *, is_name_shared: bool
     ) -> str:
         """Make the file agree with the node's drain. Return why it does not, or "". Calls must not overlap.
 
-        `is_in_snapshot` says that the node has just saved the same state in its data directory, and
-        `is_name_shared` that another member on this host has the same name.
+        `is_name_shared` says that another member on this host has the same name.
         """
         path = self._locate(name)
         if drain is None and name and not (self._has_fixed_port or self.exists):
-            self._adopt(path)  # a namesake that has crashed may have left its drain behind
+            self._adopt(path, secrets)  # a namesake that has crashed may have left its drain behind
         has_own_name = bool(name) and (self.exists or not is_name_shared)
         if drain is not None and not (self._has_fixed_port or has_own_name):
             return "the program has no fixed port, so give it a `name` that no other node on this host has"
-        former_dir = "" if self._stored is None else self._stored.data_dir
-        listen = self._settings.node.listen
-        wanted = None
-        if drain is not None:
-            wanted = _StoredDrain(
-                drain.since, drain.why, self._data_dir or former_dir, is_in_snapshot, listen
-            )
-        elif former_dir not in ("", self._data_dir):
-            wanted = _StoredDrain(reason=None, data_dir=former_dir, listen=listen)
+        wanted = None if drain is None else _StoredDrain(drain.since, drain.why, tuple(secrets))
+        return self._update(path, wanted)
+
+    def remove(self) -> str:
+        """Delete the file, if this node has one. Return why that failed, or ""."""
+        return "" if self._path is None else self._update(self._path, None)
+
+    def _update(self, path: Path, wanted: _StoredDrain | None) -> str:
         if (path, wanted) == (self._path, self._stored):
             return ""
         try:
             call_disk(path, lambda: self._replace(path, wanted))
         except OSError as error:
-            remedy = "" if drain is None else "; set node.data_dir or XDG_STATE_HOME to a writable directory"
+            remedy = "" if wanted is None else "; set node.data_dir or XDG_STATE_HOME to a writable directory"
             return f"{path.parent}: {describe_error(error)}{remedy}"
         return ""
 
@@ -132,11 +129,14 @@ class DrainFile:
         self._path = path
         self._stored = wanted
 
-    def _adopt(self, path: Path) -> None:
-        """Make `path` this node's file, and read it unless it belongs to a running namesake."""
+    def _adopt(self, path: Path, secrets: Sequence[str]) -> None:
+        """Make `path` this node's file, and read it unless it belongs to another node."""
         self._path = path
         stored = _read(path)
-        if stored is not None and self._acquire(path):
+        if stored is None or stored.data_dir not in ("", self._data_dir):
+            return
+        is_other_cluster = secrets and stored.secrets and {*secrets}.isdisjoint(stored.secrets)
+        if not is_other_cluster and self._acquire(path):
             self._stored = stored
 
     def _acquire(self, path: Path) -> bool:
@@ -152,18 +152,6 @@ class DrainFile:
                 self.release()
                 return False
         return True
-
-    def _find(self, name: str) -> Path:
-        """Return the node's path or, if that has no file, one that it wrote with another cluster name."""
-        path = self._locate(name)
-        if os.path.isfile(path):
-            return path
-        node_part, _, _ = path.name.rpartition("-")
-        with suppress(OSError):
-            for other in path.parent.glob(f"{node_part}-*.drain"):
-                if (stored := _read(other)) is not None and stored.listen == self._settings.node.listen:
-                    return other
-        return path
 
     def _locate(self, name: str) -> Path:
         """Return the file's path, which is relative if the user has no home directory."""

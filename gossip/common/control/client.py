@@ -13,11 +13,11 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import count
-from typing import Any
+from typing import Any, NoReturn
 
 from gossip.common.control.credentials import can_identify_peers, peer_pid, peer_uid
 from gossip.common.control.sockets import LINE_MAX_BYTES, SocketError, claim_reserved_slot
-from gossip.common.control.targets import locate_node
+from gossip.common.control.targets import NoNodeError, locate_node
 from gossip.core.text import printable
 
 _HELLO_S = 5.0
@@ -46,10 +46,16 @@ def run_json_command(node: ControlClient, line: str, error: type[Exception] = In
         raise error(f"the node cannot run `{line}`: {output}") from None
 
 
-def open_client(target: str | None, response_timeout_s: float | None = None) -> ControlClient:
+def open_client(
+    target: str | None, response_timeout_s: float | None = None, *, only_reads: bool = False
+) -> ControlClient:
     """Connect to the node that `target` selects, as in `connect_to_node`. Raise SocketError."""
-    sock, location = locate_node(target)
+    sock, location = locate_node(target, only_reads=only_reads)
     return ControlClient(sock, response_timeout_s, target=location)
+
+
+def _refuse_value(value: object) -> NoReturn:
+    raise TypeError(f"{value!r} can't be sent to the node; pass a string")
 
 
 def require_subscription(outcome: ControlMessage) -> None:
@@ -129,7 +135,10 @@ class ControlClient:
         if may_use_reserve:
             claim_reserved_slot(sock)
         with suppress(TimeoutError):
-            self.hello = self.read(_HELLO_S) or {}
+            if (hello := self.read(_HELLO_S)) is None:
+                sock.close()
+                raise NoNodeError("no response on the control socket: the node has closed it")
+            self.hello = hello
         if self.hello.get("is") != "hello":
             sock.close()
             if problem := self.hello.get("problem"):
@@ -161,11 +170,11 @@ class ControlClient:
     def send(self, **request: object) -> None:
         """Send one message without waiting for a response. Safe to call from several threads.
 
-        Raise InvalidRequestError if it is too long or not valid UTF-8. A broken connection is not reported
-        here, but by the next `read`.
+        Raise InvalidRequestError if it is too long or not valid UTF-8, and TypeError for a value that JSON
+        lacks. A broken connection is not reported here, but by the next `read`.
         """
         try:
-            line = json.dumps(request, ensure_ascii=False).encode() + b"\n"
+            line = json.dumps(request, ensure_ascii=False, default=_refuse_value).encode() + b"\n"
         except UnicodeEncodeError:  # such as a file name in a legacy encoding
             raise InvalidRequestError("an argument isn't valid UTF-8") from None
         if len(line) > LINE_MAX_BYTES:
@@ -210,7 +219,7 @@ class ControlClient:
         self._pending[request_id] = pending
         try:
             self.send(**request, id=request_id, **({"live": True} if on_partial is not None else {}))
-        except InvalidRequestError:
+        except Exception:  # nothing was sent, so the next response belongs to another request
             self._pending.pop(request_id, None)
             raise
         if self.disconnected.is_set():

@@ -28,21 +28,30 @@ class AmbiguousNodeError(SocketError):
     """Several running nodes match, and the user must choose one."""
 
 
+class NoNodeError(SocketError):
+    """No running node matches."""
+
+
 def may_use_service() -> bool:
     """Return whether to consider the system service's socket when no socket path is given."""
     return not os.environ.get(SOCKET_DIR_VARIABLE) and sockets.SERVICE_SOCKET.parent.exists()
 
 
-def connect_to_node(target: str | None, option_name: str = "--socket") -> socket.socket:
+def connect_to_node(
+    target: str | None, option_name: str = "--socket", *, only_reads: bool = False
+) -> socket.socket:
     """Connect to the node that `target` names: a socket path, an address, a node name or a port.
 
-    If `target` is None, use the only running node: one of this user's, or the system service. Raise
-    SocketError if no node is found, or AmbiguousNodeError, which mentions `option_name`, if several are.
+    If `target` is None, use the only running node: one of this user's, or the system service. A client
+    that `only_reads` may also use the only node that is no program's. Raise SocketError if no node is found,
+    or AmbiguousNodeError, which mentions `option_name`, if several are.
     """
-    return locate_node(target, option_name)[0]
+    return locate_node(target, option_name, only_reads=only_reads)[0]
 
 
-def locate_node(target: str | None, option_name: str = "--socket") -> tuple[socket.socket, str | None]:
+def locate_node(
+    target: str | None, option_name: str = "--socket", *, only_reads: bool = False
+) -> tuple[socket.socket, str | None]:
     """Connect as `connect_to_node` does, and also return a target that reaches the same node later.
 
     That target is None if the node's address will do.
@@ -64,6 +73,9 @@ def locate_node(target: str | None, option_name: str = "--socket") -> tuple[sock
         return sock, str(path) if path == sockets.SERVICE_SOCKET else None
     for sock in live.values():
         sock.close()
+    hosts = [path for path in live if only_reads and not _read_hello(path).get("is_program")]
+    if len(hosts) == 1:
+        return connect(hosts[0]), str(hosts[0])
     if live:
         choices = ", ".join(_target_names(live))
         raise AmbiguousNodeError(f"several nodes are running; choose one with {option_name}: {choices}")
@@ -79,7 +91,7 @@ def locate_node(target: str | None, option_name: str = "--socket") -> tuple[sock
         is_stale = isinstance(failure.__cause__, ConnectionRefusedError)
         reasons.append(f"{path} is left over from a node that was killed" if is_stale else str(failure))
     why = "".join(f"; {reason}" for reason in reasons)
-    raise SocketError(
+    raise NoNodeError(
         f"found no running node of yours in {' or '.join(map(str, sockets.socket_directories()))}{why}"
     )
 
@@ -122,7 +134,7 @@ def resolve_target(target: str, option_name: str = "--socket") -> Path:
     running = ", ".join(_target_names(responding))
     others = f"; running: {running}" if running else ""
     match = "has port" if target.isdigit() else "is named"
-    raise SocketError(f"no running node of yours {match} {printable(target)}{others}{unidentified}")
+    raise NoNodeError(f"no running node of yours {match} {printable(target)}{others}{unidentified}")
 
 
 def find_node_address(target: str, option_name: str) -> Address:

@@ -22,6 +22,8 @@ READ_ONLY_COMMANDS = (
     "?",
     "!",
 )
+# Commands that only read if they have no arguments.
+SHOWING_COMMANDS = ("state", "tags", "set", "adversary")
 # Commands that only make sense at a prompt. The command line accepts all others without `call`.
 PROMPT_COMMANDS = ("quit", "exit", "q", "clear", "detach")
 # All commands that are not in READ_ONLY_COMMANDS.

@@ -5,9 +5,11 @@ limited to 128 KiB, and every user could read its webhook URLs in `ps`. The opti
 itself, as `inline_settings` writes it.
 """
 
+import json
 import os
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, Final
 
 from gossip.common.util.program import FROM_PYTHON_OPTION
 
@@ -40,6 +42,16 @@ def keep_settings_across_exec() -> None:
     """Let the program that is about to replace this process read the settings again."""
     for descriptor in _json_by_descriptor:
         os.set_inheritable(descriptor, True)
+
+
+@contextmanager
+def edit_settings_across_exec() -> Iterator[dict[str, Any]]:
+    """Yield the settings by section, and keep them with any changes as `keep_settings_across_exec` does."""
+    [(descriptor, text)] = _json_by_descriptor.items()
+    settings = json.loads(text)
+    yield settings
+    os.ftruncate(descriptor, os.pwrite(descriptor, json.dumps(settings).encode(), 0))
+    keep_settings_across_exec()
 
 
 def inline_settings(arguments: Sequence[str]) -> list[str]:

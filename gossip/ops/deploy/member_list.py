@@ -71,7 +71,7 @@ def connect_local_node(selector: str | None, *, may_change: bool) -> socket.sock
     no node or several nodes match.
     """
     try:
-        sock = connect_to_node(selector)
+        sock = connect_to_node(selector, only_reads=not may_change)
     except SocketError as error:
         needs_sudo = targets.may_use_service() and not os.access(SERVICE_SOCKET, os.W_OK)
         # sudo would reach the service, which is not the node at another path.

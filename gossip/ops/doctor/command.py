@@ -248,7 +248,7 @@ def _find_node(
     planned = str(advertised_address(settings)) if chosen in ("", "auto") else chosen
     target = planned if options else where
     try:
-        with closing(ControlClient(connect_to_node(target))) as node:
+        with closing(ControlClient(connect_to_node(target, only_reads=True))) as node:
             settings, running = _read_running_node(node)
             adopt_proxy_variables(node.pid)
             stopped = [*find_stopped_nodes(target, has_answered=True)]

@@ -270,7 +270,9 @@ class Follower:
         """
         selector = self._args.socket
         finder = NodeFinder(
-            selector, partial(open_client, response_timeout_s=_REPLY_TIMEOUT_S), keeps_name=True
+            selector,
+            partial(open_client, response_timeout_s=_REPLY_TIMEOUT_S, only_reads=True),
+            keeps_name=True,
         )
         reason = ""  # why the node is disconnected
         while True:

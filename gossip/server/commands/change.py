@@ -10,6 +10,7 @@ from time import time
 
 from msgspec.structs import replace
 
+from gossip.common.presentation.outage_text import list_names
 from gossip.common.presentation.phrases import escape_text
 from gossip.common.util.typos import did_you_mean, find_similar, find_tag_typo
 from gossip.core.text import normalize_text
@@ -207,7 +208,17 @@ def _drain(node: NodeApi, args: list[str]) -> CommandResult:
     warnings = (
         f"warning: {each}" for each in list_drain_warnings(node.members(), node.blacklist(), drained_s)
     )
-    return replace(result, lines=(*result.lines, *warnings), warning=_describe_hidden_drain(node))
+    lines = (*result.lines, *warnings, *_describe_neighbours(node))
+    return replace(result, lines=lines, warning=_describe_hidden_drain(node))
+
+
+def _describe_neighbours(node: NodeApi) -> list[str]:
+    """Name the other members at this IP, such as programs with their own nodes. The drain is not theirs."""
+    own = node.status().own.address
+    here = (view for view in node.members() if view.entry.address.host == own.host)
+    names = [escape_text(view.name or view.address) for view in here if view.drained is None]
+    advice = "before a shutdown, drain each with --socket, or stop it"
+    return [f"still in service at this IP: {list_names(sorted(names))}; {advice}"] if names else []
 
 
 @_drain_command(name="undrain")

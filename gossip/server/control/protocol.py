@@ -122,6 +122,7 @@ class Hello(_ServerMessage, frozen=True, tag="hello"):
     secrets: tuple[str, ...] = ()  # their names, which are public
     data_dir: str = ""
     launch: str = ""  # a digest of the command line, the working directory and the gossip port
+    is_program: bool = False  # the library has started the node
     takes_reports: bool = True  # without it, a `follow` of 0.16.0 sends no `FollowReport`
 
 
@@ -182,6 +183,7 @@ class OverviewMessage(_ServerMessage, frozen=True, tag="picture"):
     allow: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     has_joined: bool | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="joined")
     is_joining: bool | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="joining")
+    unreached: str | msgspec.UnsetType = msgspec.UNSET  # why it has not joined, if it awaits a connection
 
 
 class TraceMessage(_ServerMessage, frozen=True, tag="trace"):

@@ -13,6 +13,7 @@ from gossip.core.settings import LiveSettings
 from gossip.server.api import JoinState, NodeApi
 from gossip.server.commands.overview import build_overview
 from gossip.server.control import protocol
+from gossip.server.problems.own_problems import explain_unreached
 
 _HEAD = b'{"is":"picture","id":%d'  # the start of an encoded `OverviewMessage`; only this differs by client
 
@@ -51,6 +52,7 @@ class SharedOverview:
                 self._builds_begun += 1
                 reasons = self._why_incomplete(), self._why_waiting()  # first, because the build may yield
                 join_state = self._find_join_state()
+                is_unreached = join_state is JoinState.UNREACHED
                 unverified = self._list_unverified()
                 allow = self._settings.current.gossip.allow or UNSET
                 message = protocol.OverviewMessage(
@@ -61,6 +63,7 @@ class SharedOverview:
                     allow,
                     has_joined=join_state is JoinState.JOINED,
                     is_joining=join_state is JoinState.TRYING,
+                    unreached=explain_unreached(self._node.status().own.address) if is_unreached else UNSET,
                 )
                 self._tail = protocol.encode_message(message).removeprefix(_HEAD % 0)
                 self._latest_build = self._builds_begun

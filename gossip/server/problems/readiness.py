@@ -225,7 +225,8 @@ class Readiness:
         """Return whether the node's program may take work, and if not, whether that is still being decided.
 
         The node must be in its cluster, and have probed the members that its peers list: one of them may be
-        the leader. It need not wait for a silent seed that no peer lists.
+        the leader. It need not wait for a silent seed that no peer lists. Behind a firewall it would see
+        only itself at work and take everything, so it also waits until another host has admitted it.
         """
         status = self._node.status()
         if not status.is_in_cluster:
@@ -235,7 +236,7 @@ class Readiness:
                 return JoinState.TRYING
             return JoinState.FAILED
         if status.awaits_only_seeds or self.why_incomplete() is None:
-            return JoinState.JOINED
+            return JoinState.UNREACHED if status.is_unreached else JoinState.JOINED
         return JoinState.TRYING
 
     def why_incomplete(self) -> str | None:

@@ -136,6 +136,12 @@ def test_a_failed_program_on_any_port_is_awaited_only_by_name(
     assert observer.wait_for_verdict(program) == verdict
 
 
+def test_a_named_program_that_calls_leave_is_not_awaited(observer: Observer, join: Join) -> None:
+    program = join(name="report")
+    program.finish("cluster.leave()")
+    assert observer.wait_for_verdict(program) == "final"
+
+
 def test_a_killed_program_is_dead(observer: Observer, join: Join) -> None:
     program = join()
     program.popen.kill()

@@ -104,7 +104,7 @@ def test_a_copy_is_recognised_without_its_original(
 
 @pytest.mark.parametrize(("certified", "is_own"), [("web-1", True), ("web-2", False)])
 def test_the_name_in_a_pass_counts(start, tmp_path, monkeypatch, certified, is_own):
-    monkeypatch.setattr(claimant, "_probe_public_key", lambda *_: None)
+    monkeypatch.setattr(claimant, "ask_for_records", lambda *_: None)
     image = Image(start, tmp_path)
     nameless = Settings(node=NodeSettings(listen=str(image.elsewhere), data_dir=str(image.copy)))
     claim = restore.claim_data_directory(nameless, lambda: Mock(binding=Binding(certified)))

@@ -1,5 +1,6 @@
 """A drain survives the restart of its own node, with or without a data directory, and of no other."""
 
+import json
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
@@ -7,11 +8,14 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from gossip.common.util.lifeline import ProgramState
 from gossip.core.settings import NodeSettings, Settings
+from gossip.core.wire.health_tags import FailingCheck
 from gossip.server.commands.registry import run_command
 from gossip.server.daemon import Daemon
 from gossip.server.drain_file import DrainFile
 from gossip.server.log.daemon_events import DrainResumed
+from gossip.server.restore import read_origin
 from tests.support.daemons import RecordingLog
 from tests.support.isolation import STATE_HOME
 from tests.support.polling import wait_until
@@ -28,6 +32,7 @@ def running(node: NodeSettings, log: RecordingLog | None = None, **options: bool
     settings = Settings(node=node)
     daemon = Daemon(settings, log or RecordingLog(), drain_file=DrainFile(settings, **options))
     daemon.has_fixed_port = options.get("has_fixed_port", True)
+    daemon.program = None if daemon.has_fixed_port else ProgramState.RUNNING
     first_record = daemon.driver.node.local_record
     daemon.start()
     try:
@@ -69,11 +74,10 @@ def test_a_drain_lasts_until_undrain(node: NodeSettings, name: str) -> None:
 def test_no_other_node_resumes_the_drain(node: NodeSettings) -> None:
     restart(node, "drain")
     other_port = f"{HOST}:{free_ports(1)[0]}"
-    other_ip = node.listen.replace(HOST, "127.0.0.2")
     for change in (
         {"name": "web-2"},
         {"name": ""},
-        {"cluster": "staging", "listen": other_ip},
+        {"cluster": "staging"},
         {"listen": other_port},
     ):
         assert restart(replace(node, **change), "undrain") is None
@@ -82,16 +86,21 @@ def test_no_other_node_resumes_the_drain(node: NodeSettings) -> None:
     assert restart(node) == ""
 
 
-@pytest.mark.parametrize(("before", "after"), [("", "prod"), ("prod", ""), ("prod", "live")])
-def test_a_drain_outlasts_a_change_of_the_cluster_name(node: NodeSettings, before: str, after: str) -> None:
-    restart(replace(node, cluster=before), "drain disk")
-    assert restart(replace(node, cluster=after), "undrain") == "disk"
-    assert list_files() == []
+@pytest.mark.parametrize(
+    ("secrets", "is_own"), [(["a"], True), (["b", "a"], True), ([], True), (["b"], False)]
+)
+def test_a_node_with_other_secrets_is_in_another_cluster(node, secrets, is_own) -> None:
+    drain = FailingCheck("", 1, "disk")
+    assert DrainFile(Settings(node=node)).store(node.name, ["a"], drain, is_name_shared=False) == ""
+    assert DrainFile(Settings(node=node)).restore(node.name, secrets, None) == (
+        None,
+        drain if is_own else None,
+    )
 
 
-def run_program(name: str, *seeds: str) -> AbstractContextManager[Daemon]:
+def run_program(name: str, *seeds: str, **more: str) -> AbstractContextManager[Daemon]:
     node = NodeSettings(listen=f"{HOST}:{free_ports(1)[0]}", name=name, join=seeds, shutdown_s=60.0)
-    return running(node, has_fixed_port=False)
+    return running(replace(node, **more), has_fixed_port=False)
 
 
 def test_a_program_on_any_port_keeps_its_drain_by_its_name() -> None:
@@ -107,12 +116,18 @@ def test_a_program_on_any_port_keeps_its_drain_by_its_name() -> None:
     assert list_files() == []
 
 
-def test_a_drain_ends_with_a_program_that_a_namesake_has_replaced() -> None:
-    with ExitStack() as later, run_program("w") as old:
+@pytest.mark.parametrize("is_replaced", [True, False])
+@pytest.mark.parametrize("has_dir", [False, True])
+def test_a_drain_ends_with_a_program_that_a_namesake_has_replaced(tmp_path, has_dir, is_replaced) -> None:
+    data_dir = str(tmp_path) if has_dir else ""
+    with ExitStack() as later, run_program("w", data_dir=data_dir) as old:
         run_command(old, "drain")
-        later.enter_context(run_program("w", str(old.address)))
-        wait_until(lambda: len(old.members()) == 2)
-    assert list_files() == []
+        new = later.enter_context(run_program("w", str(old.address)))
+        if not is_replaced:  # both are drained, as before a reboot
+            run_command(new, "drain")
+        wait_until(lambda: [each.drained for each in old.members()[1:]] == [None if is_replaced else ""])
+    with run_program("w", data_dir=data_dir) as again:
+        assert again.members()[0].drained == (None if is_replaced else "")
 
 
 def test_undrain_removes_the_drain_of_a_namesake_only_once_that_has_ended() -> None:
@@ -134,34 +149,38 @@ def test_a_program_on_any_port_needs_a_name_of_its_own(name: str) -> None:
     assert list_files() == []
 
 
-@pytest.mark.parametrize("has_dir_at_undrain", [False, True])
-@pytest.mark.parametrize("has_dir_between", [False, True])
-@pytest.mark.parametrize("has_dir_at_drain", [False, True])
-def test_a_data_directory_may_come_and_go(
-    node: NodeSettings,
-    tmp_path: Path,
-    has_dir_at_drain: bool,
-    has_dir_between: bool,
-    has_dir_at_undrain: bool,
-) -> None:
-    nodes = {False: node, True: replace(node, data_dir=str(tmp_path))}
-    restart(nodes[True])
-    restart(nodes[has_dir_at_drain], "drain disk")
-    assert restart(nodes[has_dir_between]) == "disk"
-    assert restart(nodes[has_dir_at_undrain], "undrain") == "disk"
-    assert [restart(nodes[has_dir]) for has_dir in (False, True, True, False)] == [None] * 4
+def test_a_data_directory_takes_the_drain_over_and_keeps_it_alone(node: NodeSettings, tmp_path: Path) -> None:
+    restart(node, "drain disk")
+    with_dir = replace(node, data_dir=str(tmp_path / "first"))
+    assert restart(with_dir) == restart(with_dir, "drain disk") == "disk"
     assert list_files() == []
+    assert restart(replace(node, data_dir=str(tmp_path / "second"))) is None
+    assert restart(with_dir, "undrain") == "disk"
+    assert restart(with_dir) is None
 
 
-def test_an_undrain_that_only_the_snapshot_knows_of_counts(node: NodeSettings, tmp_path: Path) -> None:
-    node = replace(node, data_dir=str(tmp_path))
+@pytest.mark.parametrize(
+    ("in_snapshot", "fields", "expected"),
+    [
+        ("drain disk", {"reason": "disk", "is_copy": True}, "disk"),
+        ("undrain", {"reason": "disk", "is_copy": True}, None),
+        ("undrain", {"reason": "disk", "is_copy": False}, "disk"),  # the snapshot could not be saved
+        ("drain disk", {"reason": None, "is_copy": False}, None),  # undrained without the directory
+    ],
+)
+def test_a_file_that_0_17_0_wrote_beside_a_snapshot_is_read_once(
+    node, tmp_path, in_snapshot, fields, expected
+):
+    with_dir = replace(node, data_dir=str(tmp_path / "data"))
+    restart(with_dir, in_snapshot)
     restart(node, "drain")
     (path,) = list_files()
-    outdated = path.read_bytes()
-    restart(node, "undrain")
-    path.write_bytes(outdated)  # as after a rollback to a release without the file
-    assert restart(node) is None
+    directory = read_origin(with_dir).directory
+    path.write_text(json.dumps({"since": 1, "data_dir": directory, "listen": node.listen, **fields}))
+    assert restart(replace(node, data_dir=str(tmp_path / "other"))) is None
+    assert restart(with_dir) == expected
     assert list_files() == []
+    assert restart(with_dir) == expected
 
 
 def test_a_damaged_file_is_still_a_drain(node: NodeSettings) -> None:

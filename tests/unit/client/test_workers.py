@@ -1,5 +1,10 @@
 """Which members own keys and lead, and for how long discovery lists a member that has left."""
 
+import re
+from enum import Enum
+from ipaddress import ip_address
+from pathlib import Path
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -85,8 +90,68 @@ def test_moves_report_the_join_and_changes_of_health():
     moves = Moves(cluster.session, ["key"], {"role": "worker"})
     cluster.session.apply_full_sync([row(1)], has_joined=True)
     assert read_all(moves) == [Move("key", None, cluster.me)]
-    update(cluster, row(1, **FAILING))
+    update(cluster, row(1, **DRAINED))
     assert read_all(moves) == [Move("key", cluster.me, None)]
+
+
+def test_failing_members_work_only_while_no_member_is_in_service():
+    others = row(3, **DRAINED), row(4, **STARTING), row(5, **STARTING, restarted=True)
+    cluster = open_cluster(row(1), row(2, **FAILING), *others)
+    assert list_owners(cluster) == {"10.0.0.1"}
+    moves = Moves(cluster.session, KEYS, {"role": "worker"})
+    update(cluster, row(1, **FAILING))
+    assert list_owners(cluster) == {"10.0.0.1", "10.0.0.2"}
+    assert {move.key for move in read_all(moves)} == {key for key in KEYS if cluster.owner(key) != cluster.me}
+    assert cluster.oldest() == cluster.me
+
+
+def test_name_selects_by_the_members_names_unless_one_has_such_a_tag():
+    cluster = open_cluster(row(1, name="w1"), row(2, name="w2"))
+    assert cluster.members(name="w1") == cluster.discover(name="w1", role="worker") == [cluster.me]
+    assert {cluster.owner(key, name="w1") for key in KEYS} == {cluster.me}
+    update(cluster, row(2, name="w2", tags={"name": "w1"}))
+    assert [each.name for each in cluster.members(name="w1")] == ["w2"]
+    assert cluster.members(name="w2") == []
+
+
+Role = Enum("Role", {"DB": "db"})
+TextRole = Enum("TextRole", {"DB": "db"}, type=str)
+
+
+@pytest.mark.parametrize(
+    ("value", "text"),
+    [
+        (True, "true"),
+        (Role.DB, "db"),
+        (TextRole.DB, "db"),
+        (Path("/srv"), "/srv"),
+        (3, "3"),
+        (ip_address(1), "0.0.0.1"),
+    ],
+)
+def test_a_filter_takes_pythons_values(value, text):
+    cluster = open_cluster(row(1, tags={"kind": text}), row(2))
+    assert cluster.members(kind=value) == cluster.discover(kind=value) == [cluster.me]
+    assert cluster.me.has({"kind": value})
+
+
+@pytest.mark.parametrize("value", [b"db", ["db", "web"], {"db"}, object()])
+def test_a_filter_without_text_is_an_error_that_names_it(value):
+    with pytest.raises(TypeError, match=re.escape(repr(value))):
+        open_cluster(row(1)).members(kind=value)
+
+
+def test_keys_are_not_converted():
+    cluster = open_cluster(*map(row, range(1, 30)))
+    assert cluster.owners(True) == cluster.owners("True") != cluster.owners("true")
+    assert cluster.owners(Role.DB) == cluster.owners("Role.DB")
+
+
+def test_a_node_that_other_hosts_cannot_reach_stops_working():
+    cluster = open_cluster(row(1), row(2))
+    assert list_owners(cluster) == {"10.0.0.1", "10.0.0.2"}
+    cluster.session.apply_full_sync([row(1), row(2)], has_joined=False, is_unreached=True)
+    assert list_owners(cluster) == {"10.0.0.2"}
 
 
 def test_a_node_stays_joined_until_it_restarts():
