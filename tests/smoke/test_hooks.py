@@ -13,7 +13,7 @@ from gossip.core.wire.signing import encode_base64, sign_line
 from gossip.server.net.queries import QueryError, send_query
 from gossip.server.net.signatures import Ed25519
 from tests.support.doc_samples import sample
-from tests.support.processes import HeadlessNode, Node, Spawn, free_ports, settings
+from tests.support.processes import ALL_PULLS, HeadlessNode, Node, Spawn, free_ports, settings
 
 HOOKS = [
     "user:deploy=cat",
@@ -40,7 +40,7 @@ def test_events_reach_all_nodes_and_all_answer_queries(spawn: Spawn, tmp_path: P
             node__name=f"web-{number}", node__data_dir=tmp_path / str(number), suspicion__refused_s=0
         )
         obeys = settings(hooks__run=json.dumps(HOOKS), hooks__accept_from="127.0.0.1")
-        node: Node = spawn(Node, ports[number], "--join", join, *own, *obeys)
+        node: Node = spawn(Node, ports[number], "--join", join, *own, *obeys, *ALL_PULLS)
         return node
 
     nodes = [start(number) for number in range(3)]

@@ -7,7 +7,9 @@ import pytest
 
 from tests.support.polling import wait_until
 from tests.support.processes import (
+    ALL_PULLS,
     HOST,
+    LONG_TIMEOUTS,
     Event,
     HeadlessNode,
     Node,
@@ -42,7 +44,7 @@ def test_a_seed_is_retried_until_it_replies_even_if_other_nodes_connect(spawn: S
     """Otherwise nodes that start together, each joining another, can end as two clusters."""
     ports = free_ports(3)
     late = f"{HOST}:{ports[2]}"
-    one = spawn(Node, ports[0], "--join", late)
+    one = spawn(Node, ports[0], "--join", late, *ALL_PULLS)
     two = spawn(Node, ports[1], "--join", one.address)
     one.wait_event("member_added", member=two.address)
     one.wait_event("pull_finished", 2, peer=two.address, purpose="round")
@@ -88,7 +90,7 @@ def _seconds_to_quit(node: Node) -> float:
 def test_a_legacy_node_that_never_pulls_is_a_member_like_any_other(spawn: Spawn) -> None:
     peer = Peer()
     try:
-        node = spawn(HeadlessNode, free_ports(1)[0], "--join", peer.address)
+        node = spawn(HeadlessNode, free_ports(1)[0], "--join", peer.address, *ALL_PULLS)
         [added] = node.wait_event("member_added", member=peer.address)
         assert (added["state"], added["source"]) == (4, "join")
         node.wait_event("pull_finished", 3, peer=peer.address)
@@ -112,9 +114,26 @@ def test_nodes_of_different_clusters_say_why_they_do_not_merge(spawn: Spawn, the
     wait_until(lambda: answers(prod.port), "an answer")
     assert fetch(prod.port).startswith(f"#cluster prod\n{prod.address},".encode())
     named = settings(node__cluster=theirs) if theirs else []
-    other = spawn(Node, second, "--join", prod.address, *named)
+    other = spawn(Node, second, "--join", prod.address, *named, *ALL_PULLS)
     other.wait_event("cluster_mismatch", peer=prod.address, theirs="prod", ours=theirs)
     other.wait_event("pull_finished", 3, peer=prod.address)
     for node in (prod, other):
         assert node.ask("?") == [f"{node.address} --> 0"]
     assert len(_mismatches(other)) == 1  # once per peer and minute
+
+
+def test_an_idle_cluster_logs_nothing(spawn: Spawn) -> None:
+    first, second = free_ports(2)
+    seed = spawn(Node, first, *settings(log__sinks="stderr,file:all?level=debug"), *LONG_TIMEOUTS)
+    spawn(Node, second, "--join", seed.address, *LONG_TIMEOUTS)
+    seed.wait_event("member_added")
+
+    def wait_for_rounds() -> None:
+        everything = seed.home / "all"
+        before = everything.read_text().count('"purpose":"round"')
+        wait_until(lambda: everything.read_text().count('"purpose":"round"') >= before + 3)
+
+    wait_for_rounds()
+    settled = len(seed.events())
+    wait_for_rounds()
+    assert seed.events()[settled:] == []

@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.polling import wait_until
 from tests.support.processes import (
+    ALL_PULLS,
     GOSSIPD,
     INTERVAL_S,
     QUICK,
@@ -233,7 +234,7 @@ def _wait_for_peers_to_converge(peer: Node, liar: Node) -> None:
 def test_in_the_nodes_own_shell(spawn: Spawn, silent: Peer, tmp_path: Path) -> None:
     ports, log = free_ports(3), tmp_path / "log"
     own = f"127.0.0.1:{ports[0]}"
-    command = [*GOSSIPD, "--listen", own, "--log-file", str(log), *QUICK, *TIMES]
+    command = [*GOSSIPD, "--listen", own, "--log-file", str(log), *ALL_PULLS, *QUICK, *TIMES]
     peer, liar = _others(spawn, ports)
     screen = Terminal(tmp_path, command, rows=ROWS, columns=COLUMNS)
     try:
@@ -251,7 +252,7 @@ def test_in_the_nodes_own_shell(spawn: Spawn, silent: Peer, tmp_path: Path) -> N
 
 def test_in_an_attached_shell(spawn: Spawn, silent: Peer, tmp_path: Path) -> None:
     ports, log = free_ports(3), tmp_path / "log"
-    node = spawn(HeadlessNode, ports[0], "--log-file", str(log), *TIMES)
+    node = spawn(HeadlessNode, ports[0], "--log-file", str(log), *ALL_PULLS, *TIMES)
     peer, liar = _others(spawn, ports)
     wait_until(lambda: log.exists() and '"control_opened"' in log.read_text(), "the control socket")
     attach = [*GOSSIPD, "attach", node.address]

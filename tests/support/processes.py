@@ -48,6 +48,7 @@ QUICK = settings(
     blacklist__blacklist_max_s=0.6,
     log__repeat_window_s=0.7,
 )
+ALL_PULLS = settings(log__levels="pull=debug")  # routine pulls are debug events
 LONG_TIMEOUTS = settings(
     suspicion__first_answer_s=10
 )  # for a test in which nobody may be suspected of being late

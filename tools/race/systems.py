@@ -138,7 +138,8 @@ def gossipd_system(mode: str = "plaintext", options: Sequence[str] = ()) -> Syst
         can_lie=True,
         limit_index=int(mode != "plaintext"),
         shell_command=shell_command,
-        mass_start_options=("--set", "log.repeat_window_s=0"),  # so that every failed request is logged
+        # So that every request is logged, whether it is answered or fails.
+        mass_start_options=("--set", "log.repeat_window_s=0", "--set", "log.levels=pull=debug"),
         baseline=_baseline_name(mode),
     )
 

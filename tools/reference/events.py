@@ -16,6 +16,7 @@ from gossip.server.log.event_docs import (
     FIELD_DOCS,
     MODULE_DOCS,
     describe_field,
+    describe_level,
     describe_type,
     fields_of,
 )
@@ -101,9 +102,7 @@ def _render_topic(topic: Topic) -> tuple[str, str]:
 
 def _render_event(spec: EventSpec, shared: Mapping[str, str]) -> Iterator[str]:
     """Yield an event's heading and paragraph, and what `shared` does not say about its fields."""
-    level = spec.level + "".join(
-        f", or {lower} if `{spec.event.lower_by}` is `{value}`" for value, lower in spec.event.lower.items()
-    )
+    level = describe_level(spec)
     names = [code(name) + "?" * is_optional for name, _, is_optional in fields_of(spec.event)]
     fields = f" ({', '.join(names)})" if names else ""
     summary, *details = (inspect.getdoc(spec.event) or "").split("\n\n")

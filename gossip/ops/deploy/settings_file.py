@@ -48,8 +48,7 @@ from gossip.ops.deploy.target import InstallTarget
 # A running cluster is secured in two phases. This is the `tls.mode` for each value of `--close`.
 TLS_MODE_BY_PHASE: Final = {"both": "prefer", "tls": "require"}
 _INITIAL_FILE: Final = ORIGINALS_DIR / "gossipd.toml"  # users edit config/gossipd.toml
-# These go only into a new settings file.
-_INITIAL_SETTINGS: Final = ("http.listen=:5101", "log.leave_out=pull_finished")
+_INITIAL_SETTINGS: Final = ("http.listen=:5101",)  # only for a new settings file
 # Only a comment: with the value, a node that root starts by hand with this file would use the service's data.
 _DATA_DIR_COMMENT: Final = (
     f'# data_dir = "{layout.DATA_DIR}"  # set by the systemd unit, which overrides this file.\n'

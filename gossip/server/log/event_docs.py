@@ -284,11 +284,15 @@ def describe_type(name: str, hint: Any) -> str:
     return f"{_TYPES[hint]}, {unit_of(name)}" if unit_of(name) else _TYPES[hint]
 
 
+def describe_level(spec: EventSpec) -> str:
+    """Return an event's level, with the cases in which it is lower."""
+    event = spec.event
+    case = f"`{event.lower_by}` is `{{}}`" if event.lower_by in event.__struct_fields__ else "{}"
+    return spec.level + "".join(f", or {level} if {case.format(why)}" for why, level in event.lower.items())
+
+
 def describe_logging(spec: EventSpec) -> str:
     """Return a sentence with an event's module and level, and the fields that it is rate-limited by."""
-    level = spec.level + "".join(
-        f", or {one} if `{spec.event.lower_by}` is `{why}`" for why, one in spec.event.lower.items()
-    )
     same = " and ".join(f"`{name}`" for name in spec.repeats)
     repeats = f"rate-limited for each {same}" if same else "never rate-limited"
-    return f"Module {spec.module}, level {level}; {repeats}."
+    return f"Module {spec.module}, level {describe_level(spec)}; {repeats}."

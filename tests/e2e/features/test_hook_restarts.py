@@ -6,7 +6,7 @@ import pytest
 
 from tests.compat.released_version import PREVIOUS
 from tests.support.polling import wait_until
-from tests.support.processes import HeadlessNode, Node, free_ports, settings
+from tests.support.processes import ALL_PULLS, HeadlessNode, Node, free_ports, settings
 
 
 @pytest.fixture
@@ -17,9 +17,8 @@ def start(spawn, tmp_path):
     def start_observer(events, script="", kind=Node):
         (tmp_path / "hook").write_text(f'[ "$GOSSIPD_EVENT" = query ] && exit\ncd {tmp_path}\n{script}')
         hooks = json.dumps([f"query,{events}=sh {tmp_path}/hook"])
-        return spawn(
-            kind, port, *settings(node__data_dir=tmp_path / "data", hooks__run=hooks, hooks__timeout_s=600)
-        )
+        own = settings(node__data_dir=tmp_path / "data", hooks__run=hooks, hooks__timeout_s=600)
+        return spawn(kind, port, *own, *ALL_PULLS)
 
     return start_observer
 

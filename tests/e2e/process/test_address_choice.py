@@ -131,7 +131,8 @@ await() {{ timeout 60 sh -c 'until [ $(grep -c "$1" $0) -ge $2 ]; do sleep 0.1; 
 ip rule add pref 2 table local; ip rule del pref 0
 ip rule add pref 1 to 10.8.0.2 ipproto tcp dport 5001 prohibit
 "$@" --listen 10.8.0.2:5002 >/dev/null & peer=$!
-"$@" --listen :5001 --join {PEER},10.8.0.2:5002 --set node.data_dir=$log.data >$log &
+"$@" --listen :5001 --join {PEER},10.8.0.2:5002 --set node.data_dir=$log.data \
+    --set log.levels=pull=debug >$log &
 trap 'kill $! $peer; wait; cat $log' EXIT
 await member_added 1
 {LOSE}

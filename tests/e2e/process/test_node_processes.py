@@ -9,7 +9,17 @@ from pathlib import Path
 import pytest
 
 from tests.support.polling import wait_until
-from tests.support.processes import HOST, HeadlessNode, Node, Peer, Spawn, answers, fetch, free_ports
+from tests.support.processes import (
+    ALL_PULLS,
+    HOST,
+    HeadlessNode,
+    Node,
+    Peer,
+    Spawn,
+    answers,
+    fetch,
+    free_ports,
+)
 
 RING = 5
 ROUNDS_TO_MEET = 10
@@ -35,7 +45,7 @@ def ring(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
     try:
         for i, port in enumerate(ports):
             successor = f"{HOST}:{ports[(i + 1) % RING]}"
-            nodes.append(Node(home / f"node{i}", port, "--join", successor, state=i))
+            nodes.append(Node(home / f"node{i}", port, "--join", successor, *ALL_PULLS, state=i))
         for node in nodes:
             node.wait_event("member_added", RING - 1)
         yield nodes
@@ -135,7 +145,7 @@ def test_a_killed_node_is_blacklisted_and_rejoins(ring: list[Node]) -> None:
 
 
 def test_each_pull_is_logged_exactly_once(spawn: Spawn, peer: Peer) -> None:
-    node = spawn(Node, free_ports(1)[0], "--join", peer.address)
+    node = spawn(Node, free_ports(1)[0], "--join", peer.address, *ALL_PULLS)
     node.wait_event("pull_finished", 4, peer=peer.address)
     node.wait_event("pull_failed", 4, peer=peer.address)
     assert node.stop() == 0

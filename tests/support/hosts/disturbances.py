@@ -70,6 +70,7 @@ def _start_settled_cluster(lan: HostNetwork, hosts: Sequence[Host]) -> None:
     options = lan.system.prepare_encryption(lan.home)
     if isinstance(lan.system, Gossipd):
         options += ["--set", "log.repeat_window_s=0"]  # so that every event is logged when it happens
+        options += ["--set", "log.levels=pull=debug"]  # routine pulls count as requests too
     cores = count_usable_cores()
     for host in hosts:
         host.run(hosts[0], *options)

@@ -63,6 +63,7 @@ def test_five_nodes_move_from_plain_text_to_required_tls_one_restart_at_a_time(t
                 tls__hello_wait_s=0.5,  # a busy client is slow to send its hello
                 control__socket=tmp_path / f"{ports[n]}.sock",
                 gossip__interval_s=10,
+                log__levels="pull=debug",
                 pull__pull_timeout_s=30,  # a busy host is slow to reply
                 node__data_dir=tmp_path / f"n{n}",
                 http__listen="" if n else f":{http}",

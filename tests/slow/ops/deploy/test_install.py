@@ -161,7 +161,6 @@ def test_empty_host_gets_everything_a_service_needs(
         'tags.role = "web"',
         'tls.secret = "/etc/gossipd/cluster.secret"',
         'http.listen = ":5101"',
-        'log.leave_out = ["pull_finished"]',
         'log.level = "debug"',
     }
     kept = machine / "etc" / "gossipd" / "cluster.secret"

@@ -66,6 +66,13 @@ def test_keys_are_in_order_and_fields_are_plain(tmp_path: Path) -> None:
     assert line["rejected"] == {"bad_address": 2, "bad_state": 1}
 
 
+def test_a_pull_is_logged_by_default_only_if_it_takes_or_rejects_something(tmp_path: Path) -> None:
+    outcomes = [(0, {}), (1, {}), (0, {"bad_state": 1})]
+    pulls = [PullFinished(PEER, "round", 1.5, 90, 3, *each, "closed") for each in outcomes]
+    lines = logged(tmp_path, *pulls, level="info")
+    assert [(line["taken"], line["rejected"]) for line in lines] == outcomes[1:]
+
+
 def test_a_timestamp_has_six_decimals_on_the_full_second_too() -> None:
     assert format_timestamp(0) == "1970-01-01T00:00:00.000000Z"
     assert format_timestamp(1_630_281_124_000_007_999) == "2021-08-29T23:52:04.000007Z"
