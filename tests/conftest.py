@@ -115,6 +115,12 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.fixture
+def remote_loopback(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let servers on loopback stand in for remote ones, which are reached through the proxy."""
+    monkeypatch.setattr("gossip.server.net.outbound.http_proxy._LOOPBACK", ())
+
+
+@pytest.fixture
 def closes_its_sockets() -> Iterator[None]:
     """Fail when a test leaves a descriptor open."""
     with no_descriptor_leak():

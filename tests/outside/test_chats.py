@@ -13,6 +13,9 @@ from typing import Any
 
 import pytest
 
+from gossip.common.config.receivers import parse_receiver
+from gossip.features.alerts.delivery import send_alert
+from gossip.features.alerts.formatting import AlertMessage
 from tests.outside.programs import conda, debian
 from tests.support.polling import wait_until
 from tests.support.processes import GOSSIPD, HOST, HeadlessNode, Spawn, environment, free_ports, settings
@@ -121,21 +124,21 @@ def test_rate_limited_alerts_arrive_later(ntfy: Ntfy, tmp_path: Path) -> None:
     assert (done.returncode, done.stderr) == (0, "") and done.stdout.count("delivered") == 6
 
 
-def test_a_message_goes_through_a_proxy(ntfy: Ntfy, tmp_path: Path) -> None:
+@pytest.mark.usefixtures("remote_loopback")
+def test_a_message_goes_through_a_proxy(ntfy: Ntfy, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (port,) = free_ports(1)
     config, log = tmp_path / "tinyproxy.conf", tmp_path / "tinyproxy.log"
     config.write_text(f'Listen {HOST}\nPort {port}\nLogFile "{log}"\nBasicAuth me pass\n')
     proxy = subprocess.Popen([debian("tinyproxy", "tinyproxy-bin"), "-d", "-c", config])
     try:
         wait_until(lambda: log.exists() and "Starting main loop" in log.read_text(), "the proxy")
-        command = [*GOSSIPD, "notify", "--test", "--set", f"notify.urls=ntfy+{ntfy.secure_url}/topic"]
-        own = {"https_proxy": f"http://me:pass@{HOST}:{port}", "SSL_CERT_FILE": str(ntfy.ca), "no_proxy": ""}
-        env = environment(tmp_path) | own
-        done = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
+        monkeypatch.setenv("https_proxy", f"http://me:pass@{HOST}:{port}")
+        monkeypatch.setenv("no_proxy", "")
+        monkeypatch.setenv("SSL_CERT_FILE", str(ntfy.ca))
+        send_alert(parse_receiver(f"ntfy+{ntfy.secure_url}/topic"), lambda: AlertMessage("web-1 is down", {}))
     finally:
         proxy.terminate()
         proxy.wait(60)
-    assert done.returncode == 0, done.stdout + done.stderr
     place = ntfy.secure_url.removeprefix("https://")
     assert f"CONNECT {place} HTTP/1.1" in log.read_text()
     assert "Established connection to host" in log.read_text()

@@ -2,10 +2,13 @@
 
 from contextlib import suppress
 from ipaddress import ip_address, ip_network
+from typing import Final
 from urllib.parse import SplitResult
 from urllib.request import getproxies, proxy_bypass
 
 from gossip.common.config.urls import parse_url
+
+_LOOPBACK: Final = ("localhost", "127.0.0.0/8", "::1", "::ffff:127.0.0.0/104")  # always part of `no_proxy`
 
 
 def find_proxy(host: str, port: int) -> SplitResult | None:
@@ -15,7 +18,7 @@ def find_proxy(host: str, port: int) -> SplitResult | None:
     """
     proxies = getproxies()
     text = proxies.get("https") or proxies.get("all", "")
-    exceptions = proxies.get("no", "").lower().replace(",", " ").split()
+    exceptions = [*_LOOPBACK, *proxies.get("no", "").lower().replace(",", " ").split()]
     if not text or proxy_bypass(f"{host}:{port}") or any(_matches(each, host, port) for each in exceptions):
         return None
     return parse_url(text if "://" in text else f"http://{text}", ("http",), "expected http://HOST:PORT")

@@ -93,6 +93,7 @@ def test_doctor_names_the_servers_that_the_balancer_cannot_reach(spawn, capsys):
             assert run_doctor() == []
 
 
+@pytest.mark.usefixtures("remote_loopback")
 def test_receivers_are_tried_through_the_proxy_of_the_running_node(
     spawn: Spawn, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

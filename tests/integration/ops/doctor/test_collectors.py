@@ -69,6 +69,7 @@ def test_a_local_syslog_socket(tmp_path: Path, kind: int) -> None:
     assert check(url).message.startswith("cannot connect")
 
 
+@pytest.mark.usefixtures("remote_loopback")
 def test_a_proxy_that_fails_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     proxy, collector = free_ports(2)
     monkeypatch.setenv("https_proxy", f"{HOST}:{proxy}")

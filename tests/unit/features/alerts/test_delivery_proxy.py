@@ -73,6 +73,7 @@ def post(url: str) -> None:
     send_alert(parse_receiver(url), lambda: AlertMessage("web-1 is dead.", {}))
 
 
+@pytest.mark.usefixtures("remote_loopback")
 def test_a_message_goes_through_the_proxy(chat: str, proxy: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("https_proxy", proxy)
     post(chat)
@@ -87,6 +88,7 @@ def test_a_message_goes_through_the_proxy(chat: str, proxy: str, monkeypatch: py
 @pytest.mark.parametrize(
     "named", ["http://127.0.0.1:{port}", "127.0.0.1:{port}", "socks5://127.0.0.1:1", "x y"]
 )
+@pytest.mark.usefixtures("remote_loopback")
 def test_a_broken_proxy_is_bypassed_only_for_hosts_in_no_proxy(
     chat: str, named: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -94,5 +96,13 @@ def test_a_broken_proxy_is_bypassed_only_for_hosts_in_no_proxy(
     with pytest.raises(NotDelivered, match="no_proxy"):
         post(chat)
     monkeypatch.setenv("no_proxy", SITE)
+    post(chat)
+    assert ASKED == [b"the chat"]
+
+
+def test_a_receiver_on_loopback_is_reached_directly(
+    chat: str, proxy: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("https_proxy", proxy)
     post(chat)
     assert ASKED == [b"the chat"]

@@ -142,6 +142,7 @@ def test_a_redirect_is_followed_without_taking_credentials_elsewhere(
 
 
 @pytest.mark.parametrize("scheme", ["https", "loki+https", "otlp+https"])
+@pytest.mark.usefixtures("remote_loopback")
 def test_https_sinks_use_the_proxy(scheme: str, monkeypatch: pytest.MonkeyPatch) -> None:
     address = f"{HOST}:{free_ports(1)[0]}"
     with scripted_servers() as start:

@@ -45,6 +45,7 @@ def test_an_endless_response_to_an_alert_is_cut_off(head, filler):
     assert flood.sent_bytes < FLOOD_BYTES
 
 
+@pytest.mark.usefixtures("remote_loopback")
 def test_an_endless_response_of_a_proxy_is_cut_off(monkeypatch):
     flood = Flood(b"", CONTINUE)
     with FakePeer(flood) as proxy, pytest.raises(RequestError, match=r"proxy .* not HTTP"):

@@ -98,6 +98,7 @@ def test_each_failure_names_its_stage(scripted: StartServer, monkeypatch: pytest
     ]
 
 
+@pytest.mark.usefixtures("remote_loopback")
 def test_a_timeout_names_its_stage(silent: str, monkeypatch: pytest.MonkeyPatch) -> None:
     errors = [failure(f"{scheme}://{silent}/", timeout_s=0.3) for scheme in ("http", "https")]
     monkeypatch.setenv("https_proxy", silent)
@@ -142,6 +143,7 @@ def test_tls_options_apply_to_one_request(site: WebCollector, trusting: TlsOptio
             assert caught.value.stage is Stage.TLS
 
 
+@pytest.mark.usefixtures("remote_loopback")
 def test_a_refusing_proxy_is_not_bypassed(
     site: WebCollector, trusting: TlsOptions, scripted: StartServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -152,12 +154,14 @@ def test_a_refusing_proxy_is_not_bypassed(
     assert [method for method, *_ in REQUESTS] == ["CONNECT"]
 
 
+@pytest.mark.usefixtures("remote_loopback")
 def test_an_unusable_proxy_setting_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("all_proxy", f"socks5://me:secret@{HOST}:1")
     reason = failure(f"https://{HOST}:{free_ports(1)[0]}/").reason
     assert "expected http://HOST:PORT" in reason and "secret" not in reason
 
 
+@pytest.mark.usefixtures("remote_loopback")
 def test_plain_http_and_health_checks_never_use_the_proxy(
     site: WebCollector, trusting: TlsOptions, serve: StartCollector, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -318,9 +322,17 @@ print(HttpClient().request("GET", url, tls=TlsOptions(verify=False)).text)
     assert done.stdout.split() == ["False", "up"], done.stderr
 
 
+@pytest.mark.usefixtures("remote_loopback")
 def test_a_silent_proxy_is_not_bypassed(
     site: WebCollector, trusting: TlsOptions, silent: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("https_proxy", silent)
     error = failure(f"https://{site.address}/", tls=trusting, timeout_s=1)
     assert error.stage is Stage.PROXY and "no_proxy" in error.reason
+
+
+def test_loopback_never_goes_through_the_proxy(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("https_proxy", "proxy.test:3128")
+    local = ["127.0.0.1", "127.8.9.1", "::1", "::ffff:127.0.0.1", "localhost", "LocalHost.", "chat.localhost"]
+    remote = ["127.corp.test", "localhost.corp.test", "notlocalhost", "192.0.2.1"]
+    assert [host for host in local + remote if find_proxy(host, 443) is None] == local
