@@ -58,6 +58,11 @@ _TEMPLATES: Final[Mapping[AnnouncedKind, ProblemText]] = {
         "repair that destination; the node's log has the details",
         "log events for {} are no longer being lost",
     ),
+    "receiver": ProblemText(
+        "the receiver {} is not getting alerts",
+        "repair that receiver or correct notify.urls, then run `gossipd reload`",
+        "the receiver {} no longer fails",
+    ),
     "reload_refused": ProblemText(
         "the latest reload was refused, so a restart may fail",
         "correct the error that `gossipd status` on that host shows, and reload",

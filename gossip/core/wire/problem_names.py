@@ -24,6 +24,7 @@ AnnouncedKind = Literal[
     "certificate_expiring",
     "log_sink",
     "log_loss",
+    "receiver",
     "reload_refused",
 ]
 _KINDS_WITH_SUBJECT: Final = (
@@ -33,11 +34,12 @@ _KINDS_WITH_SUBJECT: Final = (
     "certificate_expiring",
     "log_sink",
     "log_loss",
+    "receiver",
 )
 
 
 class ProblemName(NamedTuple):
-    """A parsed name. `subject` is a service, a log destination, a CA or "", and is untrusted."""
+    """A parsed name. `subject` is a service, a destination, a CA or "", and is untrusted."""
 
     kind: AnnouncedKind
     subject: str

@@ -1,4 +1,4 @@
-"""Decide how long to leave a receiver alone after it has refused an alert."""
+"""Decide how long to leave a receiver alone after it has refused an alert, and whether it is broken."""
 
 from math import inf
 from typing import Final
@@ -17,9 +17,12 @@ _MEMORY_PAUSES: Final = 200
 
 
 class ReceiverBackoff:
-    """The pauses of one receiver, which all its outboxes share. Times are monotonic."""
+    """The pauses and the fault of one receiver, which all its outboxes share. Times are monotonic."""
 
     def __init__(self) -> None:
+        self.fault = ""  # why an alert has failed, unless some node has delivered one since
+        self._delivered_at = -inf
+        self._failed_at = -inf
         self.rate_limited_until = -inf
         self._not_found_at = -inf
         self._not_found_pause_s = 0.0
@@ -41,3 +44,16 @@ class ReceiverBackoff:
     def forget_not_found(self) -> None:
         """Assume that the webhook exists again. A rate limit stays in force."""
         self._not_found_pause_s = 0.0
+
+    def record_delivery(self, at: float) -> None:
+        """Note a confirmed delivery by any node. Peers repeat their claims, so `at` may be long ago."""
+        self._delivered_at = max(self._delivered_at, at)
+        if at >= self._failed_at:
+            self.fault = ""
+
+    def record_failure(self, began: float, why: str, *, is_certain: bool) -> None:
+        """Note a failed attempt of this node. Unless `is_certain`, only the second in a row is a fault."""
+        is_repeated = self._failed_at > self._delivered_at
+        self._failed_at = began
+        if began > self._delivered_at and (is_certain or is_repeated):
+            self.fault = why

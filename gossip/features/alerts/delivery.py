@@ -76,7 +76,11 @@ class MaybeDelivered(NotDelivered):
     """The request was started but got no valid response, so the alert may have been delivered."""
 
 
-class ReceiverNotFound(NotDelivered):
+class Refused(NotDelivered):
+    """The receiver has responded with an error, so the network is not to blame."""
+
+
+class ReceiverNotFound(Refused):
     """The webhook does not exist, so an early retry is useless."""
 
 
@@ -106,7 +110,7 @@ def send_alert(recipient: ReceiverSpec, compose: Callable[[], AlertMessage]) -> 
         except _FormatRejected as error:
             rejections.append(str(error))
     # Any of the formats may be the one that the receiver understood, and so have the useful explanation.
-    raise NotDelivered(f"{_REFUSED}: {'; in another format: '.join(dict.fromkeys(rejections))}")
+    raise Refused(f"{_REFUSED}: {'; in another format: '.join(dict.fromkeys(rejections))}")
 
 
 def _run_receiver_program(program: Sequence[str], message: AlertMessage) -> None:
@@ -216,7 +220,7 @@ def _post(recipient: ReceiverSpec, encode: Callable[[], Content], deadline: floa
         error = NotDelivered(f"{_REFUSED}, rate limited for {after_s:.0f} s: {answer}")
         error.retry_after_s = after_s
         raise error
-    raise NotDelivered(f"{_REFUSED}: {answer}")
+    raise Refused(f"{_REFUSED}: {answer}")
 
 
 def _pin_discord_version(url: str) -> str:

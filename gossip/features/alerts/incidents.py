@@ -237,10 +237,11 @@ class Incident(Struct, eq=False):
 class IncidentTracker:
     """The open and recently resolved incidents, and the delivery claims received from peers.
 
-    Iterating yields all incidents.
+    Iterating yields all incidents. A failure of the check or problem `ignored` opens none.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, ignored: str | None = None) -> None:
+        self._ignored = ignored
         self._by_member: dict[HostId, dict[str, Incident]] = {}  # by member and check
         self.isolated_at = -inf  # when this node last may have been in a minority
         self._absence = inf, inf  # the interval in which peers knew more than this node
@@ -284,6 +285,8 @@ class IncidentTracker:
         unnamed checks fail than before, which opens a new incident if the previous one was reported. A death
         suspends the member's other incidents. See `Incident` for the other flags.
         """
+        if check == self._ignored:
+            return
         checks = self._by_member.setdefault(member, {})
         evict_oldest(self._by_member, _MEMBERS_MAX)
         existing = checks.get(check)
@@ -416,14 +419,15 @@ class IncidentTracker:
             incident.is_displaced = True
         self._by_member.setdefault(host, {}).update(incidents)
 
-    def record_claim(self, sender: Address, claim: DeliveryClaim, now: Instant) -> None:
-        """Store a peer's delivery claim. The scheduler decides later whether to trust it."""
+    def record_claim(self, sender: Address, claim: DeliveryClaim, now: Instant) -> float:
+        """Store a peer's delivery claim, and return its effective time. The scheduler judges it later."""
         # A starting node gets claims late.
         sent_at = min(now.mono, now.mono - now.wall + claim.alert_id / 1000)
         # A recent claim counts as made now, because clocks differ. An older one is a rebroadcast.
         effective_at = now.mono if sent_at > now.mono - _DETECTION_SKEW_S else sent_at
         self.claims.append((effective_at, sent_at, sender, claim))
         self._adopt_earliest_claims([(sender, claim)])
+        return effective_at
 
     def _adopt_earliest_claims(self, claims: Iterable[tuple[Address, DeliveryClaim]]) -> None:
         """Attribute each known delivery to its earliest claimant, so that all nodes agree on the sender."""

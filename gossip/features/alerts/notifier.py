@@ -30,12 +30,19 @@ from gossip.core.membership.feed import HostChange
 from gossip.core.user_messages import INTERNAL_NAME_PREFIX
 from gossip.core.views.models import MemberView, filter_former_members
 from gossip.core.wire.address import Address
+from gossip.core.wire.problem_names import name_problem
 from gossip.core.wire.record import FINGERPRINT_SEPARATOR, fingerprint_receivers
 from gossip.features.alerts import claims
 from gossip.features.alerts.backoff import ReceiverBackoff
 from gossip.features.alerts.budget import BudgetCharge
 from gossip.features.alerts.claims import AlertKind, DeliveryClaim
-from gossip.features.alerts.delivery import MaybeDelivered, NotDelivered, ReceiverNotFound, send_alert
+from gossip.features.alerts.delivery import (
+    MaybeDelivered,
+    NotDelivered,
+    ReceiverNotFound,
+    Refused,
+    send_alert,
+)
 from gossip.features.alerts.formatting import AlertContext, AlertMessage, compose_alert
 from gossip.features.alerts.incidents import Delivery, Incident, IncidentTracker
 from gossip.features.alerts.recorder import (
@@ -297,11 +304,19 @@ class Notifier:
         """Return why the latest alert was not delivered, by redacted name. Receivers may share that name."""
         return {each.recipient.name: each.failure for each in self._all_outboxes if each.failure}
 
+    def unserved_receivers(self) -> Mapping[str, str]:
+        """Return the fault of each receiver that gets alerts from no node, by the name of its problem."""
+        return {each.problem: each.backoff.fault for each in self._outboxes.values() if each.backoff.fault}
+
     def clear_failures(self) -> None:
-        """Forget all failed deliveries. The next alert may be months away, long after a repair."""
+        """Forget the failed deliveries. The next alert may be months away, long after a repair."""
+        now = time.monotonic()
+        awaited = {each.receiver for each in self._all_outboxes if each.scheduler.has_waiting_alert(now)}
         for outbox in self._all_outboxes:
             outbox.failure = ""
             outbox.backoff.forget_not_found()
+            if outbox.receiver not in awaited:  # or else the waiting alert will test the receiver
+                outbox.backoff.fault = ""
 
     def finish(self, within_s: float) -> None:
         """Wait up to `within_s`, and at most `SEND_S`, for alerts in flight and their claims; then close."""
@@ -332,7 +347,9 @@ class Notifier:
     def _record_claim(self, sender: Address, fingerprint: str, claim: DeliveryClaim, now: Instant) -> None:
         for outbox in self._all_outboxes:
             if outbox.fingerprint == fingerprint:
-                outbox.scheduler.incidents.record_claim(sender, claim, now)
+                claimed_at = outbox.scheduler.incidents.record_claim(sender, claim, now)
+                if claim.is_confirmed:
+                    outbox.backoff.record_delivery(claimed_at)
                 outbox.wakeup.set()
                 return
         self._foreign_claims.append(_ForeignClaim(fingerprint, sender, claim, now.wall))
@@ -457,12 +474,15 @@ class _Outbox:
         self.url = url
         self.recipient: ReceiverSpec = parse_receiver(url)
         self.failure = ""  # why the latest alert was not delivered
-        self.scheduler = AlertScheduler(node.address)
+        # Two webhooks of one chat service have the same name. A receiver gets no alert about itself.
+        self.problem = name_problem("receiver", f"{self.recipient.name} id {receiver}")
+        self.scheduler = AlertScheduler(node.address, ignored=self.problem)
         self._repeat_claims = repeat_claims
         self.wakeup = Flag()
         self.is_idle = Flag()
         self.is_idle.set()
         self.backoff = backoff
+        self._polled_at = -inf  # for an alert in flight, the start of the attempt
         self.greenlet = gevent.spawn(self._run)
 
     def take_over(self, predecessor: _Outbox) -> None:
@@ -502,6 +522,7 @@ class _Outbox:
         view = self._cluster_view()
         if repeated := self.scheduler.claims_to_repeat(_now(), view.senders):
             self._repeat_claims(self, repeated)
+        self._polled_at = time.monotonic()
         alert = self.scheduler.poll(_now(), view)
         # Some receivers, such as Discord, extend a rate limit if a request comes too early.
         if alert is not None and not self.backoff.is_paused(time.monotonic()):
@@ -558,6 +579,7 @@ class _Outbox:
             self._broadcast_claim(self.scheduler.record_sent(alert, _now(), is_confirmed=True))
             self.failure = ""
             self.backoff.forget_not_found()
+            self.backoff.record_delivery(time.monotonic())
             self._node.emit(ev.AlertSent(self.recipient.name, text))
         except _Outdated:
             pass
@@ -572,6 +594,10 @@ class _Outbox:
     def _record_failure(self, error: NotDelivered) -> None:
         """Report a failed delivery, and pause if the receiver's response calls for that."""
         self.failure = str(error)
+        # A partitioned node reaches no receiver. Otherwise each would get an alert about the others later.
+        if isinstance(error, Refused) or self.scheduler.incidents.isolated_at < self._polled_at:
+            is_certain = not (isinstance(error, MaybeDelivered) or error.retry_after_s)
+            self.backoff.record_failure(self._polled_at, self.failure, is_certain=is_certain)
         if isinstance(error, ReceiverNotFound):
             pause_s = self.backoff.record_not_found(time.monotonic())
             self.failure += f"; paused for {format_duration(pause_s)}, or until a reload"

@@ -16,12 +16,14 @@ from gossip.server.api import Problem, RunningNode
 if TYPE_CHECKING:
     from gossip.common.presentation.service_report import ServiceReport
     from gossip.server.directory import Directory
+    from gossip.server.feature_set import AlertingFeature
     from gossip.server.net.tls.policy import TlsPolicy
 
 _AFTER_S: Final[Mapping[AnnouncedKind, float]] = {
     "service_unhealthy": 20.0,  # longer than a restart of gossipd on the only host
     "service_fallback": 60.0,  # a host that reboots has stopped its application by then
     "fallback_broken": 20.0,
+    "receiver": 30.0,  # by then five senders have had their turn
     "unsaved": 60.0,
     "internal_error": 60.0,
     "certificate_expiring": 0.0,
@@ -39,6 +41,8 @@ class TroubledNode(RunningNode, Protocol):
 
     @property
     def tls(self) -> TlsPolicy | None: ...
+    @property
+    def notifier(self) -> AlertingFeature | None: ...
     @property
     def has_never_saved(self) -> bool: ...
     @property
@@ -116,6 +120,7 @@ class TroubleFinder:
             *self._find_awaited_hosts(),
             *self._find_further_hosts(),
             *self._find_in_own_problems(),
+            *self._find_in_receivers(),
             *self._find_expiry(),
         ]
 
@@ -137,6 +142,11 @@ class TroubleFinder:
                     yield Trouble(name, problem.detail, _AFTER_S["log_loss"], linger_s=_AFTER_S["log_loss"])
                 case "reload_refused":  # the error may quote the settings file
                     yield Trouble(name, "", _AFTER_S["reload_refused"])
+
+    def _find_in_receivers(self) -> list[Trouble]:
+        """Ask the notifier, because `status` still shows a failed delivery after a peer has stepped in."""
+        unserved = self._node.notifier.unserved_receivers() if self._node.notifier else {}
+        return [Trouble(name, why, _AFTER_S["receiver"]) for name, why in unserved.items()]
 
     def _find_expiry(self) -> Iterator[Trouble]:
         if (tls := self._node.tls) is None:

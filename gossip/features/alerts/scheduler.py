@@ -103,12 +103,12 @@ class PendingAlert(NamedTuple):
 class AlertScheduler:
     """One node's alerting decisions for one receiver. Times are monotonic unless stated otherwise.
 
-    Call `poll` after every change to `incidents`, and at `due_at`.
+    Call `poll` after every change to `incidents`, and at `due_at`. The problem `ignored` causes no alert.
     """
 
-    def __init__(self, own: Address) -> None:
+    def __init__(self, own: Address, ignored: str | None = None) -> None:
         self._own = own
-        self.incidents = IncidentTracker()
+        self.incidents = IncidentTracker(ignored)
         self._budget = AlertBudget()
         self._suppressed: dict[str, HostId] = {}  # incident fingerprint -> member
         # All senders seen since the first turn, so that ranks stay stable.
@@ -198,6 +198,10 @@ class AlertScheduler:
         if alert.is_minority:
             wait_s = _MINORITY_HEAL_S
         return alert._replace(wait_s=wait_s)
+
+    def has_waiting_alert(self, now: float) -> bool:
+        """Return whether the latest `poll` has found an alert that some sender should deliver now."""
+        return self.due_at <= now + _TICK_S
 
     def refresh(self, alert: PendingAlert, now: Instant, view: SenderView) -> PendingAlert | None:
         """Bring `alert` up to date just before it is sent. Return None if it should no longer be sent.

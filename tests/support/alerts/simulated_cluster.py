@@ -20,6 +20,7 @@ from gossip.core.views.history import History
 from gossip.core.views.models import HistoryEntry
 from gossip.core.wire.address import Address
 from gossip.features.alerts import notifier as notifier_module
+from gossip.features.alerts.delivery import MaybeDelivered, NotDelivered, Refused
 from gossip.features.alerts.formatting import compose_alert
 from gossip.features.alerts.notifier import Notifier
 from gossip.lab.sim.network import isolate
@@ -53,6 +54,7 @@ class AlertingCluster:
         self.posts: list[tuple[float, str]] = []
         self.refusing: set[str] = set()
         self.mute: set[str] = set()
+        self.offline: set[Address] = set()  # these nodes can connect to no receiver
         self.received: dict[str, list[str]] = {}
         self.nodes: dict[Address, SimulatedNode] = {}
         self.names = names
@@ -259,7 +261,13 @@ class SimulatedNode(FakeNodeApi):
             alert = outbox.scheduler.refresh(alert, self.now, outbox._cluster_view())
             if alert is not None and outbox.url in self._site.mute:
                 outbox._broadcast_claim(outbox.scheduler.record_sent(alert, self.now, is_confirmed=False))
-            elif alert is not None and outbox.url not in self._site.refusing:
+                outbox._record_failure(MaybeDelivered("no response"))
+            elif alert is not None and outbox.url in self._site.refusing:
+                outbox._record_failure(Refused("HTTP 500"))
+            elif alert is not None and self.address in self._site.offline:
+                outbox._record_failure(NotDelivered("the connection failed"))
+            elif alert is not None:
+                outbox.backoff.record_delivery(self.now.mono)
                 tombstones = notifier_module.filter_former_members(self.blacklist())
                 context = notifier_module.AlertContext(
                     members, self.now.wall, tombstones, lambda each: self.explain(each).history

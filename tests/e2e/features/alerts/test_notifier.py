@@ -446,6 +446,7 @@ def test_no_alert_is_attempted_before_retry_after_has_passed(
     outbox = _Outbox(node, "1f2e3d", "http://127.0.0.1/", ReceiverBackoff(), Mock(), is_departure=False)
     outbox.greenlet.kill()
     outbox.scheduler = Mock()
+    outbox.scheduler.incidents.isolated_at = 0.0
     outbox.scheduler.claims_to_repeat.return_value = []
     outbox.scheduler.poll.return_value = PendingAlert("lost", [Incident(WEB, "", False, 0.0, 0.0, 0.0)])
     for _ in range(2):

@@ -45,14 +45,14 @@ def test_an_expiring_certificate_causes_an_alert_and_nothing_else(spawn, tmp_pat
 
 
 class PromptlyAnnouncingNode(Node):
-    """Announces a failing sink or a refused reload at once, instead of after ten minutes."""
+    """Announces a failing sink or receiver, or a refused reload, at once."""
 
     program = (
         sys.executable,
         "-c",
         f"import sys; sys.path.insert(0, {str(ROOT)!r}); import gossipd; gossipd.patch(); "
         "from gossip.features.alerts import announcer, own_troubles; "
-        "own_troubles._AFTER_S.update(log_sink=0, reload_refused=0); "
+        "own_troubles._AFTER_S.update(log_sink=0, receiver=0, reload_refused=0); "
         "announcer._REDISCOVERY_S = 600; "  # however slowly the test runs
         "sys.exit(gossipd.run())",
     )
@@ -107,3 +107,16 @@ def test_doctor_tries_the_fallback_check(spawn):
         doctor = spawn(Process, "doctor", node.address)
         wait_until(lambda: doctor.popen.poll() is not None)  # lets the application answer
     assert doctor.wait_exit() == 1 and "HTTP 400" in doctor.stdout and "#name=HOST" in doctor.stdout
+
+
+def test_a_deleted_webhook_is_reported_to_the_other_receiver_until_it_works(spawn):
+    with Application() as pager:
+        pager.status = 404
+        urls = json.dumps(["exec:true", f"http://{HOST}:{pager.server_port}/KEY"])
+        own = settings(notify__urls=urls, checks__shop="exec:false", health__startup_s=0)
+        node = spawn(PromptlyAnnouncingNode, *free_ports(1), *own)
+        _, alert = node.wait_event("people_told", 2)
+        assert "is not getting alerts" in alert["text"] and "HTTP 404" in alert["text"]
+        assert "KEY" not in node.log()
+        pager.status = 200
+        node.wait_event("problem_withdrawn")

@@ -4,8 +4,10 @@ import time
 from contextlib import ExitStack
 from datetime import timedelta
 from typing import get_args
+from unittest.mock import Mock
 
 import pytest
+from msgspec import Raw
 from msgspec.structs import replace
 
 from gossip.common.presentation.problem_text import describe_problem
@@ -371,6 +373,19 @@ def test_a_problem_must_last(site, problem, seconds, name):
         assert site.after(lasts_s) == announced
         assert b"hunter2" not in site.lb.daemon.driver.node.local_record.line
         site.problems = []
+        assert site.after(1) == []
+
+
+def test_a_receiver_must_fail_for_thirty_seconds(site, monkeypatch):
+    site.start_web()
+    unserved = {"gossipd:receiver:exec:sms id 1f2e3d": "exit status 1"}
+    with monkeypatch.context() as patch:
+        notifier = Mock(
+            unserved_receivers=lambda: unserved, failing_receivers=dict, snapshot=lambda: Raw(b"{}")
+        )
+        patch.setattr(site.lb.daemon, "notifier", notifier)
+        assert (site.after(29), site.after(1)) == ([], ["receiver:exec:sms id 1f2e3d"])
+        unserved.clear()
         assert site.after(1) == []
 
 
