@@ -1,6 +1,7 @@
 """The heartbeat of docs/ALERTS.md on real nodes. Only the scheme and host of its URL are replaced."""
 
 import json
+import shutil
 import time
 
 import pytest
@@ -11,6 +12,7 @@ from tests.support.doc_samples import sample
 from tests.support.polling import wait_until
 from tests.support.processes import HOST, LONG_TIMEOUTS, Node, free_ports, settings
 
+pytestmark = pytest.mark.skipif(not shutil.which("curl"), reason="needs curl")
 KEY = "YOUR-KEY"
 STATED_INTERVAL_S = 60  # "every minute"
 FREQUENT = settings(checks__heartbeat__every_s=0.5)
@@ -24,8 +26,9 @@ def switch():
 
 
 @pytest.fixture
-def start_node(spawn, tmp_path):
+def start_node(spawn, tmp_path, monkeypatch):
     """Return a function that starts a named node whose settings file is the recipe."""
+    monkeypatch.setenv("no_proxy", HOST)
 
     def start(name, switch, *options):
         recipe = sample("toml", "ALERTS.md")
@@ -81,3 +84,14 @@ def test_an_outage_of_the_switch_is_reported_without_the_key_and_the_host_stays_
 
     switch.status = 200
     wait_until(lambda: not row_of(peer, "lb.example.org")["failing"], "the pings to succeed again")
+
+
+def test_pings_go_through_the_proxy(spawn, tmp_path):
+    config = tmp_path / "node.toml"
+    config.write_text(sample("toml", "ALERTS.md"))
+    with Application() as proxy:
+        proxy.status = 403
+        prefix = ("env", "no_proxy=", "NO_PROXY=", f"https_proxy=http://{HOST}:{proxy.server_port}")
+        spawn(Node, *free_ports(1), "--config", str(config), prefix=prefix)
+        wait_until(lambda: proxy.paths, "the first ping")
+    assert proxy.paths[0] == "switch.example.org:443"
