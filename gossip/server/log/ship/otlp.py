@@ -88,6 +88,10 @@ def _log_record(line: bytes) -> _Message:
         fields = msgspec.json.decode(line, type=dict[str, Any])
         fields.pop("ts", None)
         fields.pop("level", None)
+        if "status" in fields:
+            # Datadog takes the level from the last attribute named `status` or `level`, and `dead` would be
+            # debug. It would find `status` in a JSON body too, but ignores the body if there is a `msg`.
+            fields |= {"level": head.level, "msg": f"{head.event}: {fields['status']}"}
         record["attributes"] = _key_values(fields)
     except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         pass  # a damaged line is shipped as a body without attributes

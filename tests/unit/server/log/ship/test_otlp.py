@@ -1,6 +1,8 @@
 """OTLP/HTTP, checked against the official definitions in `opentelemetry-proto`."""
 
+import gzip
 import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -18,6 +20,7 @@ from gossip import __version__
 from gossip.common.config.sinks import parse_sink
 from gossip.server.log.ship import otlp
 from gossip.server.log.ship.event_header import parse_timestamp_ns
+from gossip.server.log.ship.formats import encode_batch
 from tests.support.log.collectors import (
     ShippingLogFactory,
     as_lines,
@@ -28,6 +31,7 @@ from tests.support.log.collectors import (
 from tests.support.log.otlp import attributes, decode, records
 from tests.support.log.web_collector import Reply, Request, StartCollector, web_collectors
 from tests.support.polling import wait_until
+from tests.support.processes import ROOT
 
 each_encoding = pytest.mark.parametrize("encoding", [otlp.JSON, otlp.PROTOBUF])
 
@@ -66,6 +70,8 @@ def test_every_event_becomes_a_log_record(encoding: str) -> None:
         assert record.time_unix_nano == record.observed_time_unix_nano == parse_timestamp_ns(event.pop("ts"))
         assert (record.event_name, record.severity_text) == (event["event"], event.pop("level"))
         assert record.body.string_value == line.decode().rstrip("\n")
+        if "status" in event:
+            event |= {"level": record.severity_text, "msg": f"{event['event']}: {event['status']}"}
         assert attributes(record.attributes) == {
             name: each for name, each in event.items() if each is not None
         }
@@ -163,3 +169,35 @@ def test_an_error_in_protocol_buffers_is_readable(
     log.emit_numbered(1)
     wait_until(lambda: log.reports, "the failure")
     assert log.reports_named("shipping_failed")[0]["reason"] == "503 Service Unavailable: busy"
+
+
+def read_manual_sink(service: str) -> Any:
+    (url,) = re.findall(rf"(?m)^\| {service} \| `([^`]*)`", (ROOT / "docs" / "LOGGING.md").read_text("utf-8"))
+    return parse_sink(url.replace("FILE", "/token"))
+
+
+def test_the_manuals_url_for_datadog_keeps_each_level_and_time() -> None:
+    """Datadog prefers the last `status` or `level` to the severity, and parses a message that is JSON."""
+    events = [event for event in sample_events() if len(str(event)) < 10_000]
+    assert any("status" in event for event in events)
+    (payload,) = encode_batch(read_manual_sink("Datadog"), "web-1", as_lines(events))
+    for event, record in zip(events, records(decode(gzip.decompress(payload), otlp.PROTOBUF)), strict=True):
+        fields = attributes(record.attributes)
+        levels = [record.severity_text, *(fields[key] for key in fields if key in ("status", "level"))]
+        if "msg" not in fields:
+            body = json.loads(record.body.string_value)
+            levels.append(body.get("status", body["level"]))
+        assert (levels[-1], record.time_unix_nano) == (event["level"], parse_timestamp_ns(event["ts"]))
+
+
+def test_the_manuals_url_for_openobserve_dates_a_backlog_by_its_events() -> None:
+    sink = read_manual_sink("OpenObserve")
+    (payload,) = encode_batch(sink, "web-1", as_lines([{"ts": "2026-01-01T00:00:00.000000Z"}]))
+    (record,) = records(decode(gzip.decompress(payload), otlp.JSON))
+    assert (sink.path, record.time_unix_nano) == ("/api/ORG/v1/logs", 1_767_225_600 * 10**9)
+
+
+@pytest.mark.parametrize("service", ["Loggly", "Papertrail", "Seq"])
+def test_the_manual_sends_no_gzip_to_services_that_do_not_document_it(service: str) -> None:
+    (payload,) = encode_batch(read_manual_sink(service), "web-1", as_lines([{"event": "node_stopped"}]))
+    assert b'"node_stopped"' in payload
