@@ -248,7 +248,7 @@ def run_node(args: argparse.Namespace) -> int:
     if offline := find_offline_warning(source.listen_rule):
         warnings.append(offline)
     shell = not (args.no_shell or args.until_eof)
-    with run.logging_early_failure(settings, shell=shell, rotates=source.loaded.rotates_log_file):
+    with run.logging_early_failure(settings, shell=shell):
         _refuse_unsecured_start(settings, args.config or ())
     try:
         return run.run_node(

@@ -40,9 +40,9 @@ def log_failure(
     return lines
 
 
-def log_early_failure(error: Exception, settings: Settings, *, shell: bool, rotates_log_file: bool) -> None:
+def log_early_failure(error: Exception, settings: Settings, *, shell: bool) -> None:
     """Log `start_failed` for a process that has no open log."""
-    router = LogRouter(Sink("stdout"), None, rotates_log_file=rotates_log_file)
+    router = LogRouter(Sink("stdout"), None)
     router.may_rotate_shared = False
     log_settings = settings.log
     # A locked data directory or spool shows a running node even if /proc does not, as in another container.

@@ -89,7 +89,7 @@ def run_node(
     """
     is_embedded = embedded is not None
     has_fixed_port = ANY_PORT not in (embedded or ())
-    with logging_early_failure(settings, shell=shell, rotates=reread.loaded.rotates_log_file):
+    with logging_early_failure(settings, shell=shell):
         warnings = [printable(text) for text in (*warnings, *prepare_start(settings))]
     if is_embedded and has_program_ended():
         return 0
@@ -104,7 +104,7 @@ def run_node(
         seed_watch = LocalSeedWatch(settings, is_wildcard=ALL_IPS in embedded)
         seed_watch.ask_seeds(cache(get_tls))
     try:
-        with logging_early_failure(settings, shell=shell, rotates=reread.loaded.rotates_log_file):
+        with logging_early_failure(settings, shell=shell):
             claim = claim_data_directory(settings, get_tls)  # before the log opens the spool
     except SnapshotStoreError as error:
         print_error(error)
@@ -131,7 +131,6 @@ def run_node(
         shell=shell,
         until_eof=until_eof,
         is_embedded=is_embedded,
-        rotates_log_file=reread.loaded.rotates_log_file,
         warnings=warnings,
         on_stop_signal=address_watch.cancel_restart,
     )
@@ -140,14 +139,14 @@ def run_node(
 
 
 @contextmanager
-def logging_early_failure(settings: Settings, *, shell: bool, rotates: bool = False) -> Iterator[None]:
+def logging_early_failure(settings: Settings, *, shell: bool) -> Iterator[None]:
     """Log an error of a step that precedes the opening of the log as `start_failed`, and raise it again."""
     try:
         yield
     except _START_ERRORS as error:
         from gossip.process.failed_start import log_early_failure
 
-        log_early_failure(error, settings, shell=shell, rotates_log_file=rotates)
+        log_early_failure(error, settings, shell=shell)
         raise
 
 
@@ -159,7 +158,6 @@ def run_daemons(
     shell: bool,
     until_eof: bool = False,
     is_embedded: bool = False,
-    rotates_log_file: bool = False,
     file: ConfigPaths = None,
     warnings: Sequence[str] = (),
     on_stop_signal: Callable[[], None] = lambda: None,
@@ -184,9 +182,7 @@ def run_daemons(
     with ExitStack() as until_exit, ExitStack() as opened:
         stderr = opened.enter_context(queue_standard_error())
         try:
-            router = _open_router(
-                settings, above_prompt, no_shell=no_shell, at_terminal=at_terminal, rotates=rotates_log_file
-            )
+            router = _open_router(settings, above_prompt, no_shell=no_shell, at_terminal=at_terminal)
         except LogOpenError as error:
             opened.close()
             print_error(error)
@@ -230,21 +226,15 @@ def _create_prompt_sink() -> PromptLogSink:
 
 
 def _open_router(
-    settings: Settings,
-    above_prompt: PromptLogSink | None,
-    *,
-    no_shell: bool,
-    at_terminal: bool,
-    rotates: bool,
+    settings: Settings, above_prompt: PromptLogSink | None, *, no_shell: bool, at_terminal: bool
 ) -> LogRouter:
     """Open the log's destinations, without rotating shared files yet. Logs and raises LogOpenError."""
-    with logging_early_failure(settings, shell=not no_shell, rotates=rotates):
+    with logging_early_failure(settings, shell=not no_shell):
         router = open_log_router(
             settings,
             no_shell=no_shell,
             at_terminal=at_terminal,
             above_prompt=above_prompt,
-            rotates_log_file=rotates,
             lock_wait_s=_choose_spool_wait_s(settings),
         )
     router.may_rotate_shared = False  # only the port shows that this is no second copy of a running node

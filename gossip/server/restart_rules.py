@@ -4,7 +4,7 @@ These are the settings marked `Restart`, with the exceptions that depend on othe
 """
 
 from gossip.common.config.loader import find_setting_type, find_sink_conflicts, with_values
-from gossip.common.config.sinks import has_file_sink, needs_spool
+from gossip.common.config.sinks import has_log_file, needs_spool
 from gossip.core.settings import SettingDifference, Settings, diff_settings
 from gossip.core.views.models import NodeStatus
 
@@ -18,7 +18,7 @@ _COLLECTOR_SETTINGS = (
     "log.retry_base_s",
     "log.retry_max_s",
 )
-_FILE_SINK_SETTINGS = ("log.rotate_max_bytes", "log.rotate_max_age_s", "log.rotate_keep")
+_ROTATION_SETTINGS = ("log.rotate_max_bytes", "log.rotate_max_age_s", "log.rotate_keep")
 
 
 def find_applicable(current: Settings, wanted: Settings) -> Settings:
@@ -46,8 +46,9 @@ def _needs_restart(change: SettingDifference, current: Settings, wanted: Setting
     # The only sink of its kind is usually added or removed with its settings, such as `log.spool_dir`.
     if key in _COLLECTOR_SETTINGS:
         return needs_spool(current.log.sinks) == needs_spool(wanted.log.sinks)
-    if key in _FILE_SINK_SETTINGS:
-        return has_file_sink(current.log.sinks) == has_file_sink(wanted.log.sinks)
+    if key in _ROTATION_SETTINGS:
+        after_reload = with_values(current, [("log.sinks", wanted.log.sinks)])  # `log.file` stays open
+        return has_log_file(current.log) == has_log_file(after_reload.log)
     setting = find_setting_type(key)
     return setting is not None and setting.restart is not None
 

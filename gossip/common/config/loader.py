@@ -42,7 +42,7 @@ from gossip.common.config.setting_types import (
     open_table_setting_type,
     setting_types_of,
 )
-from gossip.common.config.sinks import file_identity, has_file_sink, needs_spool, sink_identity
+from gossip.common.config.sinks import file_identity, needs_spool, sink_identity
 from gossip.common.config.suggestions import SYNONYMS, suggest_keys
 from gossip.common.config.variables import (
     ACCESS_LISTS,
@@ -149,24 +149,6 @@ class LoadedConfig(NamedTuple):
     awaited_keys: Collection[str]
     files: Sequence[str]
     blank_files: frozenset[str]
-
-    @property
-    def rotates_log_file(self) -> bool:
-        """Whether the sources name a limit for `log.file`. Without one, that file keeps all its events.
-
-        With a `file:` sink, the limits are the sink's. `log.file` may then be an archive under logrotate.
-
-        Up to 0.16.0, `gossipd settings` printed limits as active lines. In a copy of that text they count
-        only if one was edited, or its user would lose old events without having chosen a limit.
-        """
-        if has_file_sink(self.settings.log.sinks):
-            return False
-        printed = {"log.rotate_max_bytes": 67_108_864, "log.rotate_max_age_s": 604_800, "log.rotate_keep": 5}
-        given = {key: get_setting_value(self.settings, key) for key in printed if key in self.origins}
-        rarely_set_by_hand = {"log.repeat_max_keys", "log.retry_base_s"}
-        if given == printed and rarely_set_by_hand <= self.origins.keys():
-            return False
-        return bool(given.get("log.rotate_max_bytes") or given.get("log.rotate_max_age_s"))
 
 
 class PartialConfigError(ConfigError):

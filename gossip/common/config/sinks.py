@@ -331,6 +331,6 @@ def needs_spool(items: Sequence[str]) -> bool:
     return not all(parse_sink(item).is_local for item in items)
 
 
-def has_file_sink(items: Sequence[str]) -> bool:
-    """Return whether any of these `log.sinks` is a file, to which the limits of rotation apply."""
-    return any(sink.kind == "file" and sink.stream_fd is None for sink in map(parse_sink, items))
+def has_log_file(log: LogSettings) -> bool:
+    """Return whether `log.file` or any of `log.sinks` is a file, to which the limits of rotation apply."""
+    return any(sink.kind == "file" and sink.stream_fd is None for _, sink in list_sinks(log))

@@ -73,7 +73,6 @@ def run_demo(
         demo.build,
         demo.format_banner,
         shell=True,
-        rotates_log_file=reread.loaded.rotates_log_file,
         warnings=warnings,
         narrate=demo.narrate,
         open_site=demo.open_site,

@@ -55,7 +55,6 @@ class _LocalOutput(NamedTuple):
 
     sink: Sink
     format: Literal["json", "console"]
-    rotates: bool
 
 
 class LogRouter:
@@ -64,14 +63,11 @@ class LogRouter:
     `default` gets the log if the settings name no destination. See `open_log_router` for the other arguments.
     """
 
-    def __init__(
-        self, default: Sink | None, above_prompt: LineSink | None, *, rotates_log_file: bool
-    ) -> None:
+    def __init__(self, default: Sink | None, above_prompt: LineSink | None) -> None:
         self.render_dropped: Callable[[int], bytes] | None = None
         self.may_rotate_shared = True  # false while this process may be a second copy of a running node
         self._default = default
         self._above_prompt = above_prompt
-        self._rotates_log_file = rotates_log_file
         self._routes: Sequence[_Route] = ()
         self._remote: Sequence[Sink] = ()
         self._prepared: tuple[Sequence[_Route], Sequence[Sink]] = (), ()  # the next values of these two
@@ -193,19 +189,14 @@ class LogRouter:
 
     def _open_local(self, key: str, sink: Sink, log: LogSettings) -> LogWriter:
         """Return the writer of a file or a stream that the setting `key` names. Raises LogOpenError."""
-        fd = sink.stream_fd
         # Programs read a `file:` sink while a person reads the console format elsewhere.
         log_format = "json" if key == "log.sinks" and sink.kind == "file" else log.format
-        rotates = fd is None and (self._rotates_log_file or key == "log.sinks")
-        output = _LocalOutput(Sink(sink.kind, target=sink.target), log_format, rotates)
+        output = _LocalOutput(Sink(sink.kind, target=sink.target), log_format)
         if output not in self._local:
-            line_format = choose_line_format(log_format, fd)
+            line_format = choose_line_format(log_format, sink.stream_fd)
             try:
                 destination, is_on_disk = call_disk(
-                    sink.target,
-                    partial(
-                        _open_destination, sink, log if rotates else None, lambda: self.may_rotate_shared
-                    ),
+                    sink.target, partial(_open_destination, sink, log, lambda: self.may_rotate_shared)
                 )
                 writer = LogWriter(
                     destination,
@@ -309,7 +300,7 @@ class LogRouter:
 
 
 def _open_destination(
-    sink: Sink, limits: LogSettings | None, may_rotate_shared: Callable[[], bool]
+    sink: Sink, limits: LogSettings, may_rotate_shared: Callable[[], bool]
 ) -> tuple[LogFile | int, bool]:
     """Return a local sink's file or descriptor, and whether that is a regular file. Raises OSError."""
     if (fd := sink.stream_fd) is not None:
@@ -375,7 +366,6 @@ def open_log_router(
     no_shell: bool,
     at_terminal: bool,
     above_prompt: LineSink | None,
-    rotates_log_file: bool = False,
     lock_wait_s: float = 0.0,
 ) -> LogRouter:
     """Open the destinations in `log.file` and `log.sinks`. Raises LogOpenError.
@@ -383,14 +373,13 @@ def open_log_router(
     Without any, the log goes to standard output if there is no shell, and to standard error if commands are
     piped in. A shell at a terminal has no default log.
 
-    `above_prompt`, if given, replaces the destinations that would write over the shell's prompt.
-    `rotates_log_file` applies the limits of `file:` sinks to `log.file` too. Shipping starts only with
-    `LogRouter.start_shipping`.
+    `above_prompt`, if given, replaces the destinations that would write over the shell's prompt. Shipping
+    starts only with `LogRouter.start_shipping`.
     """
     default = None
     if no_shell or not at_terminal:
         default = Sink("stdout" if no_shell else "stderr")
-    router = LogRouter(default, above_prompt, rotates_log_file=rotates_log_file)
+    router = LogRouter(default, above_prompt)
     try:
         router.prepare(settings, lock_wait_s)
         router.switch()

@@ -186,6 +186,7 @@ COLLECTOR = ("http://127.0.0.1:9/",)
         ({"log.sinks": ("file:a",)}, {"log.file": "a", "log.sinks": ("stderr",)}, ["log.file", "log.sinks"]),
         ({"log.sinks": ("file:a",), "log.rotate_keep": 2}, {"log.sinks": (), "log.rotate_keep": 5}, []),
         ({"log.file": "a"}, {"log.rotate_max_bytes": 9999}, ["log.rotate_max_bytes"]),
+        ({"log.file": "a"}, {"log.sinks": ("file:b",), "log.rotate_keep": 9}, ["log.rotate_keep"]),
         ({"log.sinks": COLLECTOR, "log.spool_dir": "s"}, {"log.spool_dir": "t"}, ["log.spool_dir"]),
         ({"log.sinks": COLLECTOR, "log.spool_dir": "s"}, {"log.sinks": (), "log.spool_dir": ""}, []),
     ],

@@ -12,8 +12,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from gossip.common.config.loader import load_config
-from gossip.common.config.reference import REFERENCE_FILE
 from gossip.core.settings import LogSettings
 from gossip.server.log.log_file import LogFile
 from tests.unit.server.log.test_destinations import Clock, never
@@ -21,7 +19,6 @@ from tests.unit.server.log.test_destinations import Clock, never
 SMALL = LogSettings(rotate_max_bytes=4096)
 FULL = b"x" * 4095 + b"\n"
 EVENT = b'{"event":"node_stopped"}\n'
-OLD_LIMITS = ("log.rotate_max_bytes=64 MiB", "log.rotate_max_age_s=7d", "log.rotate_keep=5")
 STRANGER = 4242  # a user and a group
 
 
@@ -247,30 +244,6 @@ def test_logrotate_decides_the_mode_only_if_it_creates_the_file(
         file.reopen()
         file.put([b"new\n"], never)
     assert (path.read_bytes(), path.stat().st_mode & 0o777) == (b"new\n", mode)
-
-
-@pytest.mark.parametrize(
-    ("file", "sets", "rotates"),
-    [
-        (None, [], False),
-        (None, ["log.rotate_keep=9", "log.rotate_max_age_s=0"], False),
-        (None, ["log.rotate_max_bytes=64 MiB"], True),
-        (None, ["log.rotate_max_age_s=7d"], True),
-        (None, ["log.rotate_max_age_s=7d", "log.sinks=stdout,file:/dev/stderr"], True),
-        (None, ["log.rotate_max_age_s=7d", "log.sinks=file:agent.jsonl"], False),
-        (None, ["log.rotate_max_bytes=4096", "log.sinks=stdout,file:agent.jsonl?level=error"], False),
-        (None, ["log.rotate_max_bytes=64 MiB", "log.rotate_max_age_s=0", "log.rotate_keep=5"], True),
-        pytest.param(str(REFERENCE_FILE), [], False, id="reference"),
-        (None, [*OLD_LIMITS], True),
-        pytest.param(str(REFERENCE_FILE), [*OLD_LIMITS], False, id="reference of 0.16.0"),
-        pytest.param(str(REFERENCE_FILE), [*OLD_LIMITS, "log.rotate_max_age_s=0"], True, id="size only"),
-        pytest.param(str(REFERENCE_FILE), ["log.rotate_max_age_s=7d"], True, id="weekly"),
-        pytest.param(str(REFERENCE_FILE), ["log.rotate_max_bytes=64 MiB"], True, id="uncommented"),
-        pytest.param(str(REFERENCE_FILE), ["log.rotate_max_bytes=4096"], True, id="edited reference"),
-    ],
-)
-def test_which_settings_name_a_limit(file: str | None, sets: list[str], rotates: bool) -> None:
-    assert load_config(file, sets).rotates_log_file == rotates
 
 
 def test_a_truncated_file_is_as_old_as_its_new_first_line(path: Path) -> None:
