@@ -183,7 +183,7 @@ TRANSITIONS = (
     # The operator.
     Transition(_UNBLOCKED, Evidence.BLOCK, BLOCKED, ev.MemberBlocked, Cause.BLOCKED),
     Transition(TOMBSTONES, Evidence.UNBLOCK, CANDIDATE, ev.MemberUnblocked, Cause.RETIRED),
-    Transition(TOMBSTONES, Evidence.RETIRE, UNKNOWN, ev.MemberUnblocked, Cause.RETIRED),
+    Transition(TOMBSTONES, Evidence.RETIRE, UNKNOWN, ev.MemberRetired, Cause.RETIRED),
     Transition(MEMBERS | _RETRIED, Evidence.NOT_ALLOWED, UNKNOWN, ev.MemberExcluded, Cause.EXCLUDED),
 )
 _BY_CAUSE = {(state, each.evidence): each for each in TRANSITIONS for state in each.before}

@@ -662,6 +662,8 @@ def _build_event(
             )
         case ev.MemberMissing, _, Tombstone(reason=reason, record=record):
             return ev.MemberMissing(address, reason, record_name(record))
+        case ev.MemberRetired, Tombstone(record=record), _:
+            return ev.MemberRetired(address, record_name(record))
         case ev.MemberDisplaced, Member() | Tombstone() as former, _:
             name = record_name(former.record) or ""
             by = record_name(details.record) or ""

@@ -73,7 +73,7 @@ class Provenance:
                         continue
                     self._log.evict_member(preferred=members)
                 self._add(subject, int(wall), text)
-            if isinstance(event, ev.MemberForgotten | ev.MemberUnblocked):
+            if isinstance(event, ev.MemberForgotten | ev.MemberUnblocked | ev.MemberRetired):
                 self._note_forgotten(event.member)
             elif isinstance(event, ev.MemberAdded):
                 self._forgotten.pop(event.member, None)
@@ -129,6 +129,7 @@ _CONDUCT_TEMPLATES: Mapping[type[ev.Event], _Text] = {  # these outlast routine 
     ev.MemberRejoined: _Text("a member again", detail="state {0.state}"),
     ev.MemberBlocked: _Text("blocked by hand"),
     ev.MemberUnblocked: _Text("unblocked by hand"),
+    ev.MemberRetired: _Text("retired"),
     ev.OwnEntryRefuted: _Text("contradicted this node"),
 }
 _FALSE_HINT = "told a false or stale hint"

@@ -21,7 +21,7 @@ from gossip.server.log.event_topics import TOPICS, Topic, find_topic
         ("lost logs", "spool_dropped"),
         ("sinks", "shipping_failed"),
         ("secret", "tls_refused"),
-        ("retire", "member_unblocked"),
+        ("retire", "member_retired"),
     ],
 )
 def test_a_word_of_a_topic_explains_its_events(word: str, event: str) -> None:
