@@ -116,6 +116,7 @@ class Snapshot(Struct, frozen=True):
     check_state: CheckState | None = field(default=None, name="checks")  # None up to version 0.14.0
     # The `node.join` that leads to these members. None if unknown, as up to version 0.16.0.
     seeds: tuple[str, ...] | None = None
+    commands: tuple[HistoryEntry, ...] = ()  # see `History.commands`
 
 
 def snapshot_for_copy(original: Snapshot, address: Address, origin: Origin, secret: bytes) -> Snapshot:

@@ -87,6 +87,7 @@ def test_a_node_with_a_secret_or_a_pass_never_imports_cryptography(tmp_path: Pat
         secret.write_text(format_secrets([new]))
         holder.popen.send_signal(signal.SIGHUP)
         holder.wait_event("settings_reloaded", changed=["tls.secret"])
+        holder.wait_event("user_command", command="reload", interface="signal", outcome="ok")
         for node in (holder, guest):
             assert "gossip.server.net.tls.policy" in node.imported()
             assert "cryptography" not in node.imported()

@@ -471,6 +471,12 @@ def format_history_entry(entry: HistoryEntry, *, plural: bool = False) -> str:
         return f"restarted (stopped for {lasted})" if lasted else "restarted"
     if kind == "unblocked" and detail:
         return f"{grammar['was']} forgotten by an operator"
+    if kind == "in touch" and detail:
+        return f"{grammar['is']} reachable again after {lasted}"
+    if kind == "command":
+        user = f" for {entry.user}" if entry.user else ""
+        claim = f" (SUDO_USER={entry.sudo_user})" if entry.sudo_user else ""
+        return printable(f"ran a command{user}{claim}: {detail}")
     if kind == "state":
         return _format_change(f"state {detail}")
     if kind == "described":

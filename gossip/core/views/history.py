@@ -38,6 +38,7 @@ DAY_S = 86_400.0
 _SETTLING_S = 60.0  # discovery of existing members ends after a pause of this length
 _RESTART_GRACE_S = 10.0
 _DETAIL_MAX = 200  # characters
+_MAX_SIMILAR_COMMANDS = 10
 _NAME = "name"
 _COALESCED_KINDS = frozenset({"state", "false"})  # of consecutive entries, only the last is kept
 _ROUTINE_KINDS = frozenset({"started", "joined", "left", "restarted", "described", "state", "event"})
@@ -63,6 +64,8 @@ class History:
         restored: Iterable[HistoryEntry] = (),
     ) -> None:
         self.revision = 0
+        # Apart from the log, which the web UI shows to anybody, and in which 0.17.0 accepts no new kind.
+        self.commands: list[HistoryEntry] = []
         self._own = own
         self._get_record = get_record
         self._started_at = self._last_discovery_at = started_at
@@ -94,6 +97,18 @@ class History:
         """Add an entry under the member's current name. It may be merged with the previous entry."""
         entry = HistoryEntry(at, kind, address_of(member), self._get_name(member), detail, after_s)
         self._add(replace(entry, displaced_as=member.name) if isinstance(member, DisplacedHost) else entry)
+
+    def append_command(self, event: ev.UserCommand, at: float) -> None:
+        """Add to `commands`. A user's frequent command, such as `tags`, displaces only its own entries."""
+        kept = [each for each in self.commands[-MAX_HISTORY_ENTRIES:] if each.at >= at - DAY_S]
+        key = (event.command, event.user, event.sudo_user)
+        similar = [each for each in kept if (each.detail.partition(" ")[0], each.user, each.sudo_user) == key]
+        if len(similar) >= _MAX_SIMILAR_COMMANDS:
+            kept.remove(similar[0])
+        line = printable(f"{event.command} {event.arguments}".strip(), _DETAIL_MAX)
+        detail = line if event.outcome == "ok" else f"{line} ({event.outcome})"
+        new = HistoryEntry(at, "command", self._own, self._get_name(self._own), detail)
+        self.commands = [*kept, replace(new, user=event.user, sudo_user=event.sudo_user)]
 
     def handle_event(self, event: ev.Event, at: float) -> None:
         """Add the entry, if any, for a change or an event that occurred at the Unix time `at`."""
@@ -162,7 +177,10 @@ class History:
             case Cause.RETIRED:
                 if before is not None and not before.displaced:
                     self._append_retirement(host, at)
-            case Cause.SUSPECTED | Cause.ANSWERED | Cause.WENT_MISSING | Cause.WAS_RETIRED:
+            case Cause.ANSWERED:
+                if after is not None and after.contact_s == 0:  # it has replied directly, not through a peer
+                    self._end_unreachability(host, at)
+            case Cause.SUSPECTED | Cause.WENT_MISSING | Cause.WAS_RETIRED:
                 pass  # no verdict
             case Cause.REPLACED | Cause.EXCLUDED | Cause.EXPIRED:
                 pass  # the host itself has done nothing
@@ -170,6 +188,11 @@ class History:
                 assert_never(change.cause)
         if after is None:
             self._healthy_since.pop(host, None)
+
+    def _end_unreachability(self, host: HostId, at: float) -> None:
+        links = [each for each in self.entries_for(host) if each.kind in ("unreachable", "in touch", "back")]
+        if links and links[-1].kind == "unreachable":
+            self.append("in touch", host, at, "reachable", at - links[-1].at)
 
     def _append_retirement(self, host: HostId, at: float) -> None:
         departures = [each.kind for each in self.entries_for(host) if each.kind in get_args(DepartureKind)]

@@ -236,7 +236,7 @@ DepartureKind = Literal["dead", "left", "misbehaving", "blocked"]
 _OtherKind = Literal[
     "unreachable", "unsteady", "false", "ill", "state", "described", "event", "cut off", "in touch"
 ]
-HistoryKind = Literal[ArrivalKind, DepartureKind, _OtherKind]
+HistoryKind = Literal[ArrivalKind, DepartureKind, _OtherKind, "command"]  # the last: see `History.commands`
 
 
 class HistoryEntry(Struct, frozen=True):
@@ -250,6 +250,7 @@ class HistoryEntry(Struct, frozen=True):
         is_renamed: Whether `detail` begins with the member's new name.
         undrained: Whether a drain ended with this "ill" or "well" entry.
         displaced_as: The last name of the member, if another host has taken its address since.
+        user, sudo_user: Who gave the "command" in `detail`, as in `UserCommand`.
     """
 
     at: float
@@ -265,6 +266,8 @@ class HistoryEntry(Struct, frozen=True):
     affects: Mapping[str, tuple[str, ...]] = {}
     undrained: bool = False
     displaced_as: str | None = None
+    user: str | None = None
+    sudo_user: str | None = None
 
     @property
     def host_id(self) -> HostId:

@@ -13,10 +13,11 @@ from gossip.core.events import Event
 from gossip.server.api import NodeApi
 from gossip.server.commands import as_text, overview
 from gossip.server.commands.arguments import parse_address_argument
+from gossip.server.commands.audit import identify_own_user, run_audited
 from gossip.server.commands.completion import Suggestion
 from gossip.server.commands.line_completion import complete_line
 from gossip.server.commands.overview import NodeOverview
-from gossip.server.commands.registry import CommandResult, run_command
+from gossip.server.commands.registry import CommandResult
 from gossip.server.commands.status import is_ready
 from gossip.server.commands.trace import format_traced_event
 
@@ -67,7 +68,7 @@ class LocalShell:
         the result.
         """
         enable_time_slicing()
-        return run_command(self._node, line, show)
+        return run_audited(self._node, line, identify_own_user("shell"), show)
 
     def trace(self, address: str, show: Callable[[str], None], *, json: bool = False) -> None:
         """Pass each event about `address` to `show` until interrupted. A bad address raises UsageError."""
@@ -110,7 +111,7 @@ class LocalShell:
 
     def leave(self) -> None:
         """Begin a graceful stop of the node, because its shell is ending."""
-        self._node.stop()
+        self.run("quit")
 
 
 class PromptLogSink:

@@ -14,7 +14,8 @@ from gevent.util import wrap_errors
 from gossip.common.util.terminal import make_encodable
 from gossip.common.util.text_file import UnreadableError
 from gossip.server.api import NodeApi
-from gossip.server.commands.registry import LINE_MAX, CommandResult, run_command, terminal_required_message
+from gossip.server.commands.audit import identify_own_user, run_audited
+from gossip.server.commands.registry import LINE_MAX, CommandResult, terminal_required_message
 from gossip.server.commands.script import FAULT_REASONS, ScriptFault, read_script
 
 _CHUNK_BYTES = 65_536
@@ -53,7 +54,7 @@ def _run_line(node: NodeApi, line: str | ScriptFault, number: int) -> CommandRes
         case ScriptFault.NOT_CONTINUED | ScriptFault.MISPLACED_BACKSLASH | ScriptFault.PART_OF_REFUSED:
             return CommandResult((f"line {number} was not run: {FAULT_REASONS[line]}",))
         case str():
-            result = run_command(node, line)
+            result = run_audited(node, line, identify_own_user("stdin"))
             return CommandResult((terminal_required_message(result.opens),)) if result.opens else result
         case _:
             assert_never(line)

@@ -206,8 +206,11 @@ def forward_request(node: str, request: dict[str, Any]) -> dict[str, Any]:
             sock.connect(path)
             sock.sendall(b"\n")  # claims a slot that is reserved for the operator
             lines = sock.makefile("rw", encoding="utf-8")
-            address = json.loads(lines.readline())["node"]
+            hello = json.loads(lines.readline())
+            address = hello["node"]
             if node in ("", address):
+                if request.get("do") == "run" and hello.get("takes_sudo_user"):
+                    request = {**request, "sudo_user": os.environ.get("SUDO_USER", "")}
                 print(json.dumps({"id": 1, **request}), file=lines, flush=True)
                 return {"leaves": is_shutting_down(), "socket": path, **json.loads(lines.readline())}
             problem = f"a different node is running on this host: {address}"

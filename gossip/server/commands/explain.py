@@ -4,7 +4,7 @@ The provenance log, shown by `explain --records`, lists what the local node rece
 which peer.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from time import localtime, strftime
 
 from gossip.common.presentation import member_text, outage, timeline
@@ -89,17 +89,19 @@ def report_fields(report: MemberReport, condition: Condition | None) -> as_json.
 
 
 def history_entry_fields(entry: HistoryEntry) -> as_json.JsonObject:
-    """Return the JSON object for a history entry: its Unix timestamp, kind and description."""
-    return {"timestamp": int(entry.at), "kind": entry.kind, "what": member_text.format_history_entry(entry)}
+    """Return the JSON object for a history entry: its Unix timestamp, kind, description and any user."""
+    fields = {"timestamp": int(entry.at), "kind": entry.kind, "what": member_text.format_history_entry(entry)}
+    return fields | ({"user": entry.user, "sudo_user": entry.sudo_user} if entry.kind == "command" else {})
 
 
-def format_history(entries: Iterable[HistoryEntry], members: Sequence[MemberView]) -> list[str]:
+def format_history(entries: Sequence[HistoryEntry], members: Sequence[MemberView]) -> list[str]:
     """Format the history of several nodes as aligned lines, merging changes that happened together.
 
     `members` holds all known nodes, current and former.
     """
     lines = timeline.build_timeline(dict(enumerate(entries)), members)
-    return align_columns([(_format_time(each.at), escape_text(each.who), each.what) for each in lines])
+    times = [strftime("%H:%M:%S", localtime(each.at)) for each in entries]
+    return align_columns([(times[each.number], escape_text(each.who), each.what) for each in lines])
 
 
 def _format_day_and_time(at: float, wall: float) -> str:

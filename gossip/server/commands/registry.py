@@ -191,6 +191,10 @@ class CommandError(Exception):
     """The node refuses a command. The message is the line to show to the user."""
 
 
+class AccessError(CommandError):
+    """The user lacks the rights for a command."""
+
+
 class UsageError(CommandError):
     """The command line is invalid, and would be on any node."""
 
@@ -242,11 +246,16 @@ def command(
     return decorate
 
 
-def run_command(node: NodeApi, line: CommandLine, show: Callable[[str], None] | None = None) -> CommandResult:
+def run_command(
+    node: NodeApi,
+    line: CommandLine,
+    show: Callable[[str], None] | None = None,
+    call_handler: Callable[[Command, list[str], dict[str, Any]], CommandResult] | None = None,
+) -> CommandResult:
     """Parse and run one command line. Invalid input and refusals are returned as a result, not raised.
 
     `show` receives the lines that a live command outputs before it returns. Without `show`, those lines are
-    prepended to the result. Blocks for as long as the handler does.
+    prepended to the result. Blocks for as long as the handler does. `call_handler` is for `run_audited`.
     """
     length = len(line if isinstance(line, str) else " ".join(line))
     if length > LINE_MAX:
@@ -272,7 +281,7 @@ def run_command(node: NodeApi, line: CommandLine, show: Callable[[str], None] | 
         partial_lines: list[str] = []
         if spec.is_live:
             options["show"] = show or partial_lines.append
-        result = spec.handler(node, args, **options)
+        result = call_handler(spec, args, options) if call_handler else spec.handler(node, args, **options)
         return replace(result, lines=(*partial_lines, *result.lines)) if partial_lines else result
     except CommandError as error:
         return CommandResult((str(error),), ok=False, is_usage_error=isinstance(error, UsageError))

@@ -28,10 +28,12 @@ class RunRequest(_Request, frozen=True, tag="run"):
     """Run a shell command, given as a line or as words.
 
     With `live`, a slow command streams `PartialOutput` and does not delay the client's other requests.
+    `sudo_user` is the client's SUDO_USER, for the audit trail. It is only a claim, and grants nothing.
     """
 
     line: str | tuple[str, ...]
     live: bool = False
+    sudo_user: str = ""
 
 
 class CompleteRequest(_Request, frozen=True, tag="complete"):
@@ -123,6 +125,7 @@ class Hello(_ServerMessage, frozen=True, tag="hello"):
     data_dir: str = ""
     launch: str = ""  # a digest of the command line, the working directory and the gossip port
     takes_reports: bool = True  # without it, a `follow` of 0.16.0 sends no `FollowReport`
+    takes_sudo_user: bool = True  # a node of 0.17.0 rejects a `RunRequest` with that field
 
 
 class ResultMessage(_ServerMessage, frozen=True, tag="outcome"):

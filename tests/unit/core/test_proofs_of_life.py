@@ -6,9 +6,11 @@ from math import inf
 import pytest
 from msgspec.structs import replace
 
+from gossip.common.presentation.member_text import format_history_entry
 from gossip.core import events as ev
 from gossip.core.effects import CancelRequest
 from gossip.core.states import MemberState
+from gossip.core.views.history import History
 from gossip.core.wire.messages import SAME, encode_ask, encode_suspect, parse_nonces
 from tests.support.core.harness import (
     NO_CONNECTION,
@@ -254,3 +256,19 @@ def test_an_ack_revives_a_member_that_left_only_after_a_newer_record(has_restart
     world.node._indirect_probes.build_indirect_probe(A, world.now)
     world.prove("ack")
     assert world.state is (MemberState.ALIVE if has_restarted else MemberState.LEFT)
+
+
+def test_the_history_ends_unreachability_with_a_direct_reply():
+    world = Prober()
+    world.node.follow_hosts(world.now)
+    history = History(B, world.node.membership.last_record_of, 0.0)
+    for at in (0.0, 10.0, 20.0):
+        for event in world.prove("ack").events:
+            history.handle_event(event, at)
+        world.await_probe()
+        world.fail(A, NO_CONNECTION)
+    assert [each.kind for each in history] == ["unreachable"]
+    world.await_probe()
+    for event in world.reply(A, SAME).events:
+        history.handle_event(event, 50.0)
+    assert [*map(format_history_entry, history)][1:] == ["is reachable again after 40 seconds"]

@@ -269,7 +269,7 @@ def test_history_of_all_members() -> None:
     fake_node.history.append("dead", BAD, time.time(), "refused")
     more, *latest = run_command(fake_node, "history").lines
     assert (more, len(latest)) == ("(5 earlier; --all shows them)", 20)
-    assert re.fullmatch(rf"\d\d:\d\d  {BAD} +is dead: connection refused", latest[-1])
+    assert re.fullmatch(rf"\d\d:\d\d:\d\d  {BAD} +is dead: connection refused", latest[-1])
     assert len(run_command(fake_node, "history --all").lines) == 25
     assert len(run_command(fake_node, f"history {PEER.port} --all").lines) == 24
     (death,) = run_command(fake_node, "history dead").lines
