@@ -45,6 +45,7 @@ from gossip.process.log_status import LogLossWatch, SinkStatus, logs_to_stdio
 from gossip.process.parent import crash_at_eof, follow_program, has_program_ended
 from gossip.server.check_config import prepare_start
 from gossip.server.commands import overview
+from gossip.server.commands.audit import Caller, identify_own_user, run_audited
 from gossip.server.daemon import Daemon
 from gossip.server.drain_file import DrainFile
 from gossip.server.feature_set import Feature
@@ -475,7 +476,9 @@ def _run_until_stopped(
     """Block until the node stops or SIGINT arrives. With `shell`, run commands from stdin meanwhile."""
     # A script's `&` starts this process with SIGINT ignored. Keep it so: Ctrl-C is for the foreground job.
     handles_sigint = not is_embedded and signal.getsignal(signal.SIGINT) is not signal.SIG_IGN
-    interrupted = gevent.signal_handler(signal.SIGINT, first.stop) if handles_sigint else None
+    interrupted = (
+        gevent.signal_handler(signal.SIGINT, _obey_signal, first, "stop") if handles_sigint else None
+    )
     try:
         if shell:
             gevent.spawn(_run_stdin_commands, first)
@@ -493,7 +496,7 @@ def _run_stdin_commands(first: Daemon) -> None:
 
     run_piped_commands(first, sys.stdin, sys.stdout)
     if sys.stdin.isatty():  # Ctrl-D at a terminal stops the node, even if stdout is redirected
-        first.stop()
+        run_audited(first, "quit", identify_own_user("stdin"))
 
 
 # Signals and job control.
@@ -515,12 +518,11 @@ def _install_signal_handlers(
 
     def stop() -> None:
         on_stop_signal()
-        daemons[0].stop()
+        _obey_signal(daemons[0], "stop")
 
     def reload() -> None:
         for daemon in daemons:
-            if not daemon.stopping.is_set():
-                gevent.spawn(daemon.config.reload)
+            gevent.spawn(_obey_signal, daemon, "reload")
 
     if not is_embedded:
         gevent.signal_handler(signal.SIGTERM, stop)
@@ -529,6 +531,12 @@ def _install_signal_handlers(
     gevent.signal_handler(signal.SIGHUP, HangupHandler(terminal, reload=reload, stop=stop).handle_signal)
     gevent.signal_handler(signal.SIGUSR1, router.reopen)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP, signal.SIGUSR1})  # `gossipd.py` blocked them
+
+
+def _obey_signal(daemon: Daemon, command: str) -> None:
+    """Run the command that a signal stands for, unless the node is stopping. Python hides the sender."""
+    if not daemon.stopping.is_set():
+        run_audited(daemon, command, Caller("signal"))
 
 
 def _is_in_background() -> bool:

@@ -15,6 +15,7 @@ ADDITIONS: dict[str, str] = {
     "health word unresponsive": "`status` and alerts print this word, so it must select those hosts",
     "setting checks.NAME.sets_tags": "a replica is not a primary, but is healthy",
     "setting checks.NAME.warn_exit": "only the user knows whether a program's status 1 is a warning",
+    "shell history --since": "an incident has a time, and the last 20 entries may not reach back to it",
 }
 
 

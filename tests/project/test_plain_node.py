@@ -61,7 +61,7 @@ MODULES = {
         requirements restart_rules restore retire_query service_manager snapshot_file start_error tls_setup
     """,
     "gossip.server.commands": """
-        arguments as_json as_text change change_settings completion messaging notices overview pull
+        arguments as_json as_text audit change change_settings completion messaging notices overview pull
         query_text registry retire selection selection_words shell_builtins show status tokens trace
     """,
     "gossip.server.control": ANY_MODULE,

@@ -105,6 +105,7 @@ _EVENT_COUNTERS: tuple[tuple[type[ev.Event], str, str], ...] = (
     (ev.MemberExcluded, "exclusions", "Nodes forgotten because a change of `gossip.allow` excludes them."),
     (ev.MemberBlocked, "blocks", "Addresses that the user blocked."),
     (ev.MemberUnblocked, "unblocks", "Addresses that the user removed from the blacklist."),
+    (ev.MemberRetired, "retirements", "Former members that a user retired."),
     (ev.HookFinished, "hooks_finished", "Hook runs that finished."),
     (ev.HookFailed, "hooks_failed", "Hook runs that failed, could not start or timed out."),
     (ev.HookSkipped, "hooks_skipped", "Events for which a hook was skipped."),

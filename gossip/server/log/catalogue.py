@@ -26,6 +26,7 @@ class EventSpec(NamedTuple):
     repeat_key: Callable[[Event], object] | None  # returns the subject; None if events are never suppressed
     content: Callable[[Event], object]  # equal for identical events; measured durations do not count
     member_field: str  # the attribute that holds a member's address, or ""
+    is_routine: bool  # its `routine_key` method gives both the subject and the content; see `repeats.py`
 
 
 def find_shadowed_fields(names: Iterable[str]) -> Iterator[str]:
@@ -58,15 +59,17 @@ def _build_spec(event: type[Event]) -> EventSpec:
     repeats = tuple(name if name in attributes else log_names[name] for name in event.repeats)
     member_fields = (attributes[name] for name in ("member", "peer", "sender") if name in attributes)
     compared = [name for name in event.__struct_fields__ if not name.endswith(("_ms", "_s"))]
+    routine_key = getattr(event, "routine_key", None)
     return EventSpec(
         event=event,
         name=event.log_name,
         module=event.module,
         level=event.level,
         repeats=repeats,
-        repeat_key=attrgetter(*(attributes[name] for name in repeats)) if repeats else None,
-        content=attrgetter("log_name", *compared),
+        repeat_key=routine_key or (attrgetter(*(attributes[name] for name in repeats)) if repeats else None),
+        content=routine_key or attrgetter("log_name", *compared),
         member_field=next(member_fields, ""),
+        is_routine=routine_key is not None,
     )
 
 

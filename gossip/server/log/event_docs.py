@@ -36,7 +36,7 @@ MODULE_DOCS: Final[Mapping[Module, str]] = {
     "listener": "inbound connections",
     "tls": "certificates and refused TLS connections",
     "store": "state that persists across restarts",
-    "control": "the control socket",
+    "control": "the control socket, and the audit trail of commands",
     "http": "metrics, health and members over HTTP",
     "dns": "service discovery over DNS",
     "hooks": "programs that the node runs on events and queries",
@@ -57,6 +57,11 @@ FIELD_DOCS: Final[Mapping[str, str]] = {
     "bytes": "how much was read",
     "caller": "the client's IP",
     "candidate": "the address of a node that is not a member yet",
+    "command": "the name of the command",
+    "arguments": "the command's arguments, with `…` in place of secrets and of the text of an event",
+    "interface": "the control `socket`, the node's own `shell` or `stdin`, or a `signal`",
+    "user": "whom the kernel names for the connection, or for the node's own process",
+    "sudo_user": "the client's `SUDO_USER`, which is not verified",
     "context": "what the event loop was doing",
     "changes": "how often the member died or rejoined within five minutes",
     "count": "how many lines",
@@ -164,6 +169,7 @@ FIELD_DOCS: Final[Mapping[str, str]] = {
 # Descriptions for one event's field, where the general description is not specific enough.
 _EVENT_FIELD_DOCS: Final[Mapping[str, str]] = {
     "setting_changed.previous": "the previous value, as in the file",
+    "user_command.outcome": "`ok`, `failed`, `interrupted` if the user did not wait, or `denied`",
     "clock_wrong.ahead_s": "how far this node's clock is ahead; negative if it is behind",
     "back_in_touch.after_s": "how long the node was partitioned",
     "member_steady.after_s": "how long the member was flapping",

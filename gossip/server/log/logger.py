@@ -32,7 +32,7 @@ from structlog.typing import EventDict, Processor
 
 from gossip.common.config.sinks import parse_sink
 from gossip.common.util.terminal import json_escape
-from gossip.core.events import Event, get_log_level, to_json_fields
+from gossip.core.events import Event, MemberRetired, get_log_level, to_json_fields
 from gossip.core.settings import LEVELS, Level, LogSettings, Module, parse_log_levels
 from gossip.core.text import replace_surrogates
 from gossip.core.user_messages import withhold_text
@@ -255,6 +255,8 @@ class NodeLog:
                 event_dict["node_name"] = name
             if member_field and (name := self._name_of(getattr(event_dict[_EVENT_KEY], member_field))):
                 event_dict["member_name"] = name
+            elif isinstance(event := event_dict[_EVENT_KEY], MemberRetired) and event.name:
+                event_dict["member_name"] = event.name  # the node has just forgotten the host
         return event_dict
 
     def _start_timer(self, now: float) -> None:

@@ -8,6 +8,9 @@ Two limits apply to each subject:
 - A token bucket limits all lines. It is large enough for a deploy script that changes a tag a hundred times,
   but refills so slowly that a member which never stops gets about one line per second.
 
+An event that a program may cause for months, such as a command, has a method `routine_key`. While its repeats
+go on, they get one line a minute.
+
 Nothing disappears without a count: the latest suppressed event is written with the number that it stands for.
 """
 
@@ -23,6 +26,7 @@ from gossip.server.log.catalogue import EventSpec
 
 _CAPACITY_BURSTS: Final = 20
 _REFILL_BURSTS: Final = 2  # per window; more than the repeats of a window and their summary need
+_ROUTINE_SUMMARY_S: Final = 60.0
 
 type WriteEvent = Callable[[EventSpec, Event, int | None], None]  # the last argument is `repeated`
 
@@ -37,6 +41,7 @@ class _Subject(msgspec.Struct):
     content: object = None  # of `last`
     identical: int = 0  # consecutive events with that content, in this window
     suppressed: int = 0
+    summary_due: float = 0.0  # of a routine
 
 
 class RepeatLimiter:
@@ -90,6 +95,14 @@ class RepeatLimiter:
                 self._next_end = subject.window_end
                 return
             del self._subjects[key]
+            if subject.spec.is_routine and subject.suppressed and subject.tokens >= 1 and now < inf:
+                if now >= subject.summary_due:
+                    self._write(subject.spec, subject.last, subject.suppressed)
+                    subject.suppressed = 0
+                    subject.summary_due = now + _ROUTINE_SUMMARY_S
+                subject.window_end = now + self._window_s  # with no new burst
+                self._subjects[key] = subject
+                continue
             self._summarise(subject)
             windows = 1 + (now - subject.window_end) / self._window_s
             subject.tokens += windows * _REFILL_BURSTS * self._burst

@@ -470,6 +470,7 @@ const HANDLERS = {
   member_forgotten: (state, node, line) => state.forget(node, line.member),
   member_excluded: (state, node, line) => state.forget(node, line.member),
   member_blocked: (state, node, line) => state.setBelief(node, line.member, { status: "blocked" }),
+  member_retired: (state, node, line) => state.forget(node, line.member),
   member_unblocked: (state, node, line) => state.forget(node, line.member),
   pull_finished(state, node, line) {
     const began = state.now - line.duration_ms / 1000;

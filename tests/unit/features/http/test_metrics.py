@@ -106,6 +106,8 @@ ADDS: list[tuple[ev.Event, dict[str, float]]] = [
     (ev.ClockSkewed(3600.0), {"clock_refusals_total": 1}),
     (ev.MemberExcluded(PEER), {"exclusions_total": 1}),
     (ev.MemberBlocked(PEER), {"blocks_total": 1}),
+    (ev.UserCommand("drain", "", "ok", "socket"), {}),
+    (ev.MemberRetired(PEER), {"retirements_total": 1}),
     (ev.MemberUnblocked(PEER), {"unblocks_total": 1}),
     (ev.AlertNoticeReceived(PEER, "gossipd:lost", ""), {"notifier_events_total": 1}),
     (ev.HookFinished("x", "query:up", PEER, 1.0, None), {"hooks_finished_total": 1}),

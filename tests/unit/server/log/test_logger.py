@@ -16,6 +16,7 @@ from gossip.core.events import (
     Event,
     MemberAdded,
     MemberBlacklisted,
+    MemberRetired,
     PullFailed,
     PullFinished,
     RequestPurpose,
@@ -51,6 +52,14 @@ def logged(tmp_path: Path, *events: Event, level: str = "debug") -> list[dict[st
         log.emit(event)
     writer.close(10)
     return [json.loads(line) for line in path.read_text("ascii").splitlines()]
+
+
+def test_a_retired_host_has_its_name_although_the_node_has_forgotten_it() -> None:
+    sink = RecordingSink()
+    log = EventLog(sink, "info").bind("127.0.0.1:5001")
+    log.set_name_lookup(Address("127.0.0.1", 5001), lambda member: "")
+    log.emit(MemberRetired(PEER, "web-3"))
+    assert json.loads(sink.lines[0])["member_name"] == "web-3"
 
 
 def test_keys_are_in_order_and_fields_are_plain(tmp_path: Path) -> None:

@@ -16,6 +16,7 @@ from gossip.core.events import (
     PullFailed,
     QueryReceived,
     StateChanged,
+    UserCommand,
     UserEventReceived,
 )
 from gossip.core.wire.address import Address
@@ -52,6 +53,19 @@ def tagged(step: int, member: Address = MEMBER) -> MemberDescribed:
 
 def hook_failed(output: str, duration_ms: float = 1.0) -> HookFailed:
     return HookFailed("hook", "user", MEMBER, duration_ms, output, "exit status 1")
+
+
+def test_a_program_that_sets_a_tag_every_second_gets_a_line_a_minute_and_hides_no_other_command() -> None:
+    log = Log()
+    for second in range(3600):
+        log.offer(UserCommand("tags", f"load={second}", "ok", "socket", "root"), second)
+    assert len(log.lines) == 5 + 60
+    assert log.offer(UserCommand("tags", "rack=b", "ok", "socket", "root"), 3600)
+    assert log.offer(UserCommand("tags", "load=0", "ok", "socket", "root", "alice"), 3600)
+    for number in range(7):
+        assert log.offer(UserCommand("block", f"web-{number}", "ok", "socket", "root"), 3600)
+    log.limiter.end_windows(inf)
+    assert log.count_events() == 3609
 
 
 def test_the_first_few_identical_events_pass_and_the_last_one_stands_for_the_rest() -> None:
