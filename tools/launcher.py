@@ -16,8 +16,8 @@ from gossip.client.subprocesses import GOSSIPD_SCRIPT, gossipd_command
 from gossip.lab.load.target import HOST, process_group
 
 # The latest release, with which the benchmarks and the compatibility tests compare this checkout.
-BASELINE_VERSION: Final = "0.16.0"
-BASELINE_COMMIT: Final = "82f057d0"
+BASELINE_VERSION: Final = "0.17.0"
+BASELINE_COMMIT: Final = "c78527a9"
 _ARCHIVES: Final = GOSSIPD_SCRIPT.parent / "tests/compat/released"
 
 

@@ -25,12 +25,7 @@ def test_what_was_released_is_still_offered(today: Offer, kind: str) -> None:
 
 def test_the_snapshot_keeps_its_fields(today: Offer) -> None:
     """No upgrade step excuses a change in stored data."""
-    # 0.16.0 wrote only the first two fields of a member's health, but reads all of them, as the test of a
-    # rollback in `test_promises_live.py` shows. Remove this exception when the baseline changes.
-    whole_health = (
-        " body .members[].word[][]: promised number or string; now array or boolean or number or string"
-    )
-    assert {*broken(PROMISED["snapshot"], today["snapshot"])} <= {whole_health}
+    assert not [*broken(PROMISED["snapshot"], today["snapshot"])]
 
 
 def test_what_is_gone_or_different_is_found() -> None:
