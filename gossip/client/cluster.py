@@ -449,7 +449,7 @@ class Cluster(Members):
                 text=row["text"] or "",
                 problem=row["problem"] or "",
                 took_s=row["took_s"],
-                is_truncated=row.get("is_truncated", False),  # a node of 0.16.0 does not say
+                is_truncated=row["is_truncated"],
             )
             for row in map(json.loads, lines)
         ]

@@ -13,9 +13,8 @@ from gossip.core.redaction import SECRET_PREFIX
 
 PASS_PREFIX: Final = "-----BEGIN "  # a pass (node certificate) is a PEM file
 _HEADER_COMMENT: Final = "# Anybody who has this secret can join the cluster, and let others in."
-ROTATION_UNFINISHED_COMMENT: Final = (
-    "# It isn't everywhere yet: `gossipd secret --replace` goes on with that.\n"
-)
+ROTATION_UNFINISHED_MARK: Final = "# It isn't everywhere yet"  # readers ignore the rest of the line
+ROTATION_UNFINISHED_COMMENT: Final = f"{ROTATION_UNFINISHED_MARK}: run `gossipd secret --rotate` again.\n"
 _KEY_BYTES: Final = 32
 _LINE: Final = re.compile(SECRET_PREFIX + r"([1-9][0-9]{0,5})-([0-9a-f]{64})", re.ASCII)
 

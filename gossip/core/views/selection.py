@@ -132,10 +132,6 @@ class Availability(NamedTuple):
         restart = ", is_restart=True" if self.is_restart else ""
         return f"Availability(base={self.base!r}, problems={self.problems}{restart})"
 
-    def __reduce__(self) -> tuple[type[Availability], tuple[Tier, tuple[Impairment, ...], bool]]:
-        """Pickle only the fields that 0.16.0 has, because workers on one queue are upgraded one at a time."""
-        return Availability, (self.base, self.problems, self.is_restart)
-
     def without_drain(self) -> Availability:
         """Return what the availability of a live member would be if it were not drained."""
         return self._replace(problems=tuple(each for each in self.problems if each.tier is not Tier.DRAINED))

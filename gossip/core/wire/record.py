@@ -226,11 +226,6 @@ def add_metadata(
     return wire_tags
 
 
-def has_room_for_drain(tags: Mapping[str, str], name: str, now: int) -> bool:
-    """Return whether a drain fits beside `tags`. If not, only the health field has it, which 0.16.0 skips."""
-    return not check_tags_size({**tags, **minimal_health_tags(HealthFailure(now, "", drained=""))}, name)
-
-
 def _fits_record(wire_tags: Mapping[str, str]) -> bool:
     return not check_tags_size(wire_tags)
 

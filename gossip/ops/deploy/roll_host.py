@@ -25,7 +25,6 @@ from gossip.common.control.members import TemplateMember, members_from_view
 from gossip.common.control.rows import ClusterView, MemberRow, read_view
 from gossip.common.presentation.uninformed import describe_uninformed, is_uninformed
 from gossip.core.views.check_rules import is_failing
-from gossip.core.wire.record import has_room_for_drain
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.fleet import Fleet
 from gossip.ops.deploy.job import Command, Job, JobLostError, JobResult, JobSession, TerminalMode
@@ -238,11 +237,6 @@ class HostUpdate:
         own = self._wait_for(self._read_own_row)
         if own.drained is not None and DRAIN_REASON.startswith(own.drained):
             self._own_reasons.add(own.drained)
-        if not has_room_for_drain(own.tags, own.name or "", int(time.time())):
-            self._fleet.board.print_note(
-                f"warning: the tags of {self.member.name} leave no room for the drain, "
-                "so nodes of 0.16.0 keep it in service; upgrade them first"
-            )
         self._wait_for(partial(self._require_propagated, {}), _PROPAGATION_TIMEOUT_S)
 
     def _undrain(self) -> None:

@@ -26,6 +26,7 @@ from gossip.common.config import secret_file
 from gossip.common.config.loader import ConfigError
 from gossip.common.config.secret_file import (
     ROTATION_UNFINISHED_COMMENT,
+    ROTATION_UNFINISHED_MARK,
     Secret,
     format_secrets,
     next_rotation_step,
@@ -229,7 +230,7 @@ class SecretRotation:
         self._file = file
         self._secrets = load_secrets(file)
         self._is_in_progress = (
-            ROTATION_UNFINISHED_COMMENT in read_text(file, SECRET_MAX) or len(self._secrets) > 1
+            ROTATION_UNFINISHED_MARK in read_text(file, SECRET_MAX) or len(self._secrets) > 1
         )
         self._fleet = Fleet()
         self._hosts: list[_RotationHost] = []

@@ -54,8 +54,6 @@ _DATA_DIR_COMMENT: Final = (
     f'# data_dir = "{layout.DATA_DIR}"  # set by the systemd unit, which overrides this file.\n'
     "# Enable that line if log.sinks names a collector: `--check-config` does not read the unit."
 )
-# Up to 0.16.0, `gossipd settings` printed this comment and then `mode = "off"`, which nobody chose.
-_COPIED_MODE: Final = re.compile(r'^# "off": plain text\.\n(?:#.*\n)*mode = "off"', re.MULTILINE)
 _PREFER: Final = re.compile(r"""^[^#\n]*\bmode["']?\s*=\s*(["'])prefer\1.*""", re.MULTILINE)
 
 
@@ -70,7 +68,7 @@ class PlannedSettings(NamedTuple):
     seeds: Seeds
     listed_record: str | None  # the new text of `layout.LISTED_FILE`, if that changes
     is_open: bool  # any host could join, and the command line does not ask for that
-    has_chosen_mode: bool  # the file sets `tls.mode`, and not just as a copy of the defaults
+    has_chosen_mode: bool  # the file sets `tls.mode`
     warnings: list[str]  # about variables that the service may lack, and entries that are removed
     notes: list[str]  # about entries that stay although the host's line lacks them
 
@@ -140,7 +138,7 @@ def prepare_settings(
         seeds=seeds,
         listed_record=listed.record,
         is_open=not has_explicit_mode and _is_open(after, settings, unknown_keys),
-        has_chosen_mode="tls.mode" in after and not _COPIED_MODE.search(text),
+        has_chosen_mode="tls.mode" in after,
         warnings=warnings,
         notes=listed.notes,
     )

@@ -4,14 +4,13 @@ The node judges, because the doctor may lack its options, its environment variab
 """
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
 
 from gossip.common.config.loader import list_invalid_values
-from gossip.common.control.client import ControlClient, InvalidRequestError
+from gossip.common.control.client import ControlClient
 from gossip.common.util.process_environment import read_environment
 from gossip.core.text import printable
 from gossip.ops.deploy.systemd_unit import find_missing_environment_files, read_restart_environment
@@ -27,11 +26,7 @@ def request_verdict(node: ControlClient, version: str) -> FilesVerdict:
     A node of another `version` will restart as this one, which may refuse what that node accepts.
     """
     environment = read_restart_environment(node.pid)
-    reply = None
-    if environment is not None:
-        with suppress(InvalidRequestError):  # after an upgrade, the previous release may still be running
-            reply = node.request(do="check_files", environment=environment)
-    reply = reply or node.request(do="check_files")
+    reply = node.request(do="check_files", environment=environment)
     verdict = msgspec.convert(reply["verdict"], FilesVerdict)
     environment = environment or read_environment(node.pid)
     if version == __version__ or verdict.errors or environment is None:

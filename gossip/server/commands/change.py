@@ -16,7 +16,6 @@ from gossip.common.util.typos import did_you_mean, find_similar, find_tag_typo
 from gossip.core.text import normalize_text
 from gossip.core.views.models import filter_former_members
 from gossip.core.wire.address import Address, normalize_host_port
-from gossip.core.wire.record import has_room_for_drain
 from gossip.server.api import NodeApi
 from gossip.server.commands import as_json, as_text, completion
 from gossip.server.commands.arguments import parse_tag_argument, resolve_node
@@ -168,19 +167,7 @@ def _tags(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResul
     fields: as_json.JsonObject = {"tags": dict(tags), **({"warnings": warnings} if warnings else {})}
     result = _change_result(json, text_line, fields, unsaved=node.save() if args else "")
     warning_lines = [f"warning: {each}" for each in warnings if not json]
-    drain_warning = _describe_hidden_drain(node) if args else ""
-    return replace(result, lines=(*result.lines, *warning_lines), warning=drain_warning)
-
-
-def _describe_hidden_drain(node: NodeApi) -> str:
-    """Return a warning if this host is drained, but nodes of 0.16.0 cannot see that. Otherwise return ""."""
-    own = next(view for view in node.members() if view.is_own)
-    if own.drained is None or has_room_for_drain(own.tags, own.name or "", int(time())):
-        return ""
-    return (
-        "warning: the tags leave no room for the drain, so nodes of 0.16.0 keep this host in service; "
-        "upgrade them, or remove a tag with `tags KEY=`"
-    )
+    return replace(result, lines=(*result.lines, *warning_lines))
 
 
 _drain_command = partial(
@@ -208,8 +195,7 @@ def _drain(node: NodeApi, args: list[str]) -> CommandResult:
     warnings = (
         f"warning: {each}" for each in list_drain_warnings(node.members(), node.blacklist(), drained_s)
     )
-    lines = (*result.lines, *warnings, *_describe_neighbours(node))
-    return replace(result, lines=lines, warning=_describe_hidden_drain(node))
+    return replace(result, lines=(*result.lines, *warnings, *_describe_neighbours(node)))
 
 
 def _describe_neighbours(node: NodeApi) -> list[str]:

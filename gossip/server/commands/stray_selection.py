@@ -1,7 +1,7 @@
 """Notice a selection that was typed as free text, as in `event deploy v42 role=web`.
 
-Such a line acts on other hosts than the user means. The prompt refuses it. The node refuses only a drain
-whose reason begins with a selection, because a script may well mean the words as text.
+Such a line acts on other hosts than the user means. The node refuses a drain whose reason begins with a
+selection. Only the prompt refuses the other lines, because a script may well mean the words as text.
 """
 
 import shlex
@@ -46,11 +46,8 @@ def _explain_tags_in_reason(
     spec: Command, args: Sequence[str], doubtful: Sequence[str], hosts: Sequence[MemberRow]
 ) -> list[str]:
     """Check a command for this host alone, such as `drain new disk role=db`."""
-    if selection := find_leading_selection(" ".join(args), hosts):  # the node refuses that even after `--`
-        advice = f"run it in the shell of {printable(selection)}, or begin the reason with another word"
-        return [f"not run: {spec.name} applies only to this host; {advice}"]
     tags = [word for word in doubtful if looks_like_tag(word, hosts) and selects_others(word, hosts)]
-    if not tags:
+    if not tags or find_leading_selection(" ".join(args), hosts):  # the node refuses that, even after `--`
         return []
     return [
         f"not run: {_join(tags)} looks like a selection, but {spec.name} applies only to this host",

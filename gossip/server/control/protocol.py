@@ -125,7 +125,7 @@ class Hello(_ServerMessage, frozen=True, tag="hello"):
     data_dir: str = ""
     launch: str = ""  # a digest of the command line, the working directory and the gossip port
     is_program: bool = False  # the library has started the node
-    takes_reports: bool = True  # without it, a `follow` of 0.16.0 sends no `FollowReport`
+    takes_reports: bool = True  # CONTROL.md lets a client wait for this before it sends a `FollowReport`
     takes_sudo_user: bool = True  # a node of 0.17.0 rejects a `RunRequest` with that field
 
 
@@ -184,8 +184,8 @@ class OverviewMessage(_ServerMessage, frozen=True, tag="picture"):
     # These two explain why a member that a client knows may have no row.
     unverified: list[str] = []
     allow: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
-    has_joined: bool | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="joined")
-    is_joining: bool | msgspec.UnsetType = msgspec.field(default=msgspec.UNSET, name="joining")
+    has_joined: bool = msgspec.field(default=False, name="joined")
+    is_joining: bool = msgspec.field(default=False, name="joining")
     unreached: str | msgspec.UnsetType = msgspec.UNSET  # why it has not joined, if it awaits a connection
 
 

@@ -54,7 +54,7 @@ class ListenerStarted(Event, name="listener_started", module="listener"):
     trust: Literal["verify", "hearsay"]
     state: int
     timestamp: int
-    gossipd_version: str | None = None  # many users have `version` in `log.fields`
+    gossipd_version: str  # many users have `version` in `log.fields`
 
 
 class ListenerExhausted(
@@ -199,7 +199,7 @@ class SpoolDropped(Event, name="spool_dropped", module="log", level="error"):
 
     sink: str
     count: int
-    dropped_total: int | None = None
+    dropped_total: int
 
 
 class SpoolDamaged(Event, name="spool_damaged", module="log", level="error"):

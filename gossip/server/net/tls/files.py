@@ -14,7 +14,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gossip.common.config.secret_file import PASS_PREFIX, ROTATION_UNFINISHED_COMMENT, parse_secrets
+from gossip.common.config.secret_file import PASS_PREFIX, ROTATION_UNFINISHED_MARK, parse_secrets
 from gossip.common.util.text_file import SECRET_MAX, UnreadableError, read_pem, read_text
 from gossip.core.settings import TlsSettings
 from gossip.core.text import printable
@@ -107,8 +107,8 @@ def credentials_from_secret(path: str, host: str) -> Credentials:
         )
         raise TlsFileError(f"{origin}: {why}; {expected}") from None
     issuer = leaf.parsed.issuer
-    # While a rotation is unfinished the old CA stays trusted; `secret --replace` issues a final pass later.
-    keeps_old_cas = bool(secrets) or ROTATION_UNFINISHED_COMMENT in text
+    # While a rotation is unfinished the old CA stays trusted; `secret --rotate` issues a final pass later.
+    keeps_old_cas = bool(secrets) or ROTATION_UNFINISHED_MARK in text
     retiring = [] if keeps_old_cas else [ca for ca in cas if is_newer_secret(issuer, ca.parsed.subject)]
     return Credentials(
         origin=origin,

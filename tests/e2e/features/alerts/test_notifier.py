@@ -132,10 +132,9 @@ def test_a_host_that_does_not_boot_after_a_power_cut_causes_an_alert(spawn, tmp_
         chat.wait()
 
 
-def test_each_version_of_a_mixed_cluster_sends_its_alerts_once(spawn: Spawn, tmp_path: Path) -> None:
-    """The fingerprints of 0.16.0 do not show the channel, so no later version can rely on its alerts."""
+def test_a_mixed_cluster_sends_each_alert_once(spawn: Spawn, tmp_path: Path) -> None:
     kinds = alerts_of_an_outage(spawn, tmp_path, PREVIOUS, *free_ports(5))
-    assert kinds == ["lost", "lost", "back", "back"]
+    assert kinds == ["lost", "back"]
 
 
 def alerts_of_an_outage(

@@ -142,9 +142,8 @@ def write_settings(root, text):
     return file
 
 
-@pytest.mark.parametrize("mode", ["#mode", "mode"], ids=["today", "0.16.0"])
-def test_a_copy_of_the_defaults_is_no_consent_to_an_open_node(tmp_path, mode):
-    write_settings(tmp_path, read_reference().replace("#mode =", f"{mode} ="))
+def test_a_copy_of_the_defaults_is_no_consent_to_an_open_node(tmp_path):
+    write_settings(tmp_path, read_reference())
     assert plan_installation(tmp_path) == 2
     assert plan_installation(tmp_path, "--set", "tls.mode=off") == 0
 

@@ -121,11 +121,3 @@ def test_an_advisory_check_does_not_hold_up_a_host(update, node):
     node.own["failing"] = [{"name": "disk", "affects": []}]
     update.update(0)
     assert update.is_updated
-
-
-@pytest.mark.parametrize("size", [400, 490])
-def test_a_drain_that_does_not_fit_beside_the_tags_causes_a_warning(update, node, capfd, size):
-    node.own["tags"] = {"pad": "x" * size}
-    update.update(0)
-    assert update.is_updated
-    assert ("nodes of 0.16.0 keep it in service" in capfd.readouterr().err) is (size == 490)

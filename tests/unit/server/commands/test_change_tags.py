@@ -3,16 +3,13 @@
 import json
 
 import pytest
-from msgspec.structs import replace
 
 from gossip.core.events import SettingChanged
-from gossip.core.wire.record import encode_tags
 from gossip.features.shell.prompt import is_reported_by_command
 from gossip.server.commands import overview
 from gossip.server.commands.line_completion import complete_line
 from gossip.server.commands.registry import run_command
 from tests.support.fake_node import FakeNodeApi
-from tests.support.selections import HOSTS, build_node
 
 
 def test_tags_are_set_removed_and_shown() -> None:
@@ -87,15 +84,3 @@ def test_existing_tags_are_completed() -> None:
     assert [suggestion.text for suggestion in complete_line(fake_node, "tags role=web z")] == ["zone=eu"]
     assert [suggestion.text for suggestion in complete_line(fake_node, "event deploy --tag r")] == ["role=db"]
     assert "role=db" in [suggestion.text for suggestion in complete_line(fake_node, "members --tag ")]
-
-
-@pytest.mark.parametrize("line", ["drain", "tags pad=x"])
-@pytest.mark.parametrize(
-    ("size", "drained", "is_hidden"), [(479, "", False), (480, "", True), (480, None, False)]
-)
-def test_a_drain_that_does_not_fit_beside_the_tags_causes_a_warning(
-    line: str, size: int, drained: str | None, is_hidden: bool
-) -> None:
-    tags = {"pad": "x" * (size - len(encode_tags({"pad": "x"})) + 1)}
-    result = run_command(build_node([replace(HOSTS[0], tags=tags, drained=drained)]), line)
-    assert result.ok and ("nodes of 0.16.0 keep this host in service" in result.warning) is is_hidden

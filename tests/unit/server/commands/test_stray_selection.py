@@ -107,8 +107,8 @@ def test_the_node_refuses_a_reason_that_begins_with_a_selection(reason):
 
 
 @pytest.mark.parametrize("reason", ["web-1 new disk", "web-*", "role=web"])
-def test_the_prompt_refuses_it_too_because_the_node_may_be_older(reason):
-    assert explain(f"drain {reason}")[0].startswith("not run: drain applies only to this host")
+def test_the_prompt_leaves_that_refusal_to_the_node(reason):
+    assert explain(f"drain {reason}") == []
 
 
 @pytest.mark.parametrize("reason", ["lb-1 reboot", "role=lb reboot"])

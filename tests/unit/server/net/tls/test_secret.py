@@ -170,7 +170,7 @@ def test_pass_issued_during_a_rotation_drops_the_old_ca_on_seeing_the_new_one(
     assert len(guest.tls.secrets) == 1
     renewed = party(
         tmp_path, ROTATION_UNFINISHED_COMMENT, issue_pass([HOST], [NEW, OLD])
-    )  # as by `secret --replace`
+    )  # as by `secret --rotate`
     for other in (holder, behind, holder, behind):
         assert pulled(other, renewed) == RawReply(TABLE, ReplyEnd.CLOSED)
 
