@@ -1,6 +1,6 @@
 """Simulate what joins, restarts and the loss of a rack cost a cluster with a secret. See `tools/figures.py`.
 
-Each host has a core of its own, and handshakes take CPU time (`gossip/lab/sim/cpu.py`). The cluster begins
+Each host has a core of its own, and handshakes take CPU time (`tools/cpu_model`). The cluster begins
 with full member tables, because forming one of 1,000 nodes takes a million simulated handshakes.
 """
 
@@ -13,11 +13,11 @@ from typing import NamedTuple
 from gossip.core.events import Event, MemberBlacklisted
 from gossip.core.settings import Settings, TlsSettings
 from gossip.core.wire.address import Address
-from gossip.lab.sim.cpu import CpuLimit
 from gossip.lab.sim.node import SimNode
 from gossip.lab.sim.roster import Roster
 from gossip.lab.sim.scenario import Links, Scenario
-from gossip.lab.sim.world import SimulatedWorld
+from tools.cpu_model.cpu import CpuLimit
+from tools.cpu_model.world import CpuLimitedWorld
 
 _LAN = Links(delay_low_s=0.0001, delay_high_s=0.001)
 _SECURED = Settings(tls=TlsSettings(secret=("cluster.secret",), mode="require"))
@@ -40,7 +40,7 @@ class SecuredCluster:
     """A settled cluster, in which `play` causes one event after another."""
 
     def __init__(self, nodes: int, seed: int) -> None:
-        self.world = SimulatedWorld(seed, _LAN, CpuLimit(cores=nodes + 1, start_s=0.0))
+        self.world = CpuLimitedWorld(seed, _LAN, cpu_limit=CpuLimit(cores=nodes + 1, start_s=0.0))
         self._rng = Random(seed)
         self._roster = Roster(self.world, Scenario(nodes=nodes, settings=_SECURED), self._rng)
         cores = [each.node for each in self._roster.start()]
@@ -95,7 +95,6 @@ class SecuredCluster:
         return all(len(node.table) == len(nodes) - 1 and not node.membership.restored for node in nodes)
 
     def _read_cpu_s(self, hosts: Sequence[Address]) -> float:
-        assert self.world.cpus is not None
         return sum(self.world.cpus.used_s[host] for host in hosts) / len(hosts)
 
     def _count_false_death(self, _observer: SimNode, event: Event, _at: float) -> None:

@@ -301,7 +301,7 @@ def test_the_tests_of_the_core_do_without_gevent(monkeypatch: pytest.MonkeyPatch
 SIM = [
     path
     for path in SOURCES
-    if module_name(path).startswith(("gossip.lab.sim.", "tools.search", "tools.figures"))
+    if module_name(path).startswith(("gossip.lab.sim.", "tools.cpu_model", "tools.search", "tools.figures"))
     and not is_within(module_name(path), "gossip.lab.sim.student")
 ]
 

@@ -27,13 +27,13 @@ from gossip.core.settings import GossipSettings, NodeSettings, Settings
 from gossip.core.snapshot import snapshot_for_copy
 from gossip.core.states import MemberState
 from gossip.core.wire.address import Address
-from gossip.lab.sim.cpu import CpuLimit, SharedCpus
 from gossip.lab.sim.invariants import InvariantViolation
 from gossip.lab.sim.network import PullCallback, PullOutcome, block_between
 from gossip.lab.sim.node import Endpoint, SimNode
 from gossip.lab.sim.roster import make_node_address
 from gossip.lab.sim.world import SimulatedWorld
 from gossip.server.older_formats import origin_of
+from tools.cpu_model.cpu import CpuLimit, SharedCpus
 from tools.search.host_checks import Disk, Host, Process
 from tools.search.host_hooks import RUN_TAG
 from tools.search.host_sequences import IN_FLIGHT_S, list_neighbours, require

@@ -34,7 +34,7 @@ class SimNetwork:
     """The state of all links: the baseline `links`, plus injected faults. `rng` makes every random choice.
 
     `filters` drop packets. `firewall` returns the reason for which a client's new connections to a peer fail,
-    or None; it applies in `handshakes.py`. `distance_s` returns a link's one-way latency above the baseline.
+    or None; only `tools/cpu_model` applies it. `distance_s` returns a link's additional one-way latency.
     `packet_loss` is the share of packets, below 1, that a host's own link drops in each direction.
     """
 

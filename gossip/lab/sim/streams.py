@@ -13,8 +13,6 @@ from gossip.core.dissemination.heartbeats import SilenceRule, derive_silence_rul
 from gossip.core.effects import Instant, Output, SendLeave
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RequestFailure
-from gossip.lab.sim.cpu import SharedCpus
-from gossip.lab.sim.handshakes import Handshakes
 from gossip.lab.sim.network import FIRST_RETRANSMISSION_S, SimNetwork
 from gossip.lab.sim.node import SimNode
 
@@ -29,14 +27,17 @@ class World(Protocol):
     now: float
     nodes: dict[Address, SimNode]
     network: SimNetwork
-    cpus: SharedCpus | None
-    handshakes: Handshakes | None
+    can_overload: bool
     bytes_read: int
     request_bytes: int
 
     def call_at(self, when: float, callback: Callable[[], None]) -> int: ...
 
     def when_awake(self, sim_node: SimNode, generation: int, callback: Callable[[], None]) -> None: ...
+
+    def connect(
+        self, client: SimNode, server: SimNode, deadline: float, done: Callable[[RequestFailure | None], None]
+    ) -> None: ...
 
     def find_node(self, address: Address) -> SimNode | None: ...
 
@@ -107,7 +108,7 @@ class SimulatedStreams:
         def fail_at(when: float) -> None:
             world.call_at(when, lambda: conclude(None))
 
-        def send_hello(target: SimNode, failure: RequestFailure | None = None) -> None:
+        def send_hello(target: SimNode, failure: RequestFailure | None) -> None:
             target_generation = target.generation
 
             def arrive() -> None:
@@ -127,11 +128,8 @@ class SimulatedStreams:
         links = network.links
         if target is None or (target.alive and any(map(network.draw_loss, (links.loss, links.late_hello)))):
             fail_at(world.now + outbound_s + back_s)
-        elif world.handshakes is None:
-            send_hello(target)
         else:
-            world.handshakes.connect(client, target, deadline, partial(send_hello, target))
-            self.watch_for_silence()
+            world.connect(client, target, deadline, partial(send_hello, target))
 
     def _accept(
         self,
@@ -338,7 +336,7 @@ class SimulatedStreams:
         """Stop the tickers if nothing can silence a stream any more."""
         world = self._world
         if (
-            world.cpus is not None
+            world.can_overload
             or self._network.filters
             or self._network.packet_loss
             or any(sim_node.frozen_until > world.now for sim_node in world.nodes.values())

@@ -5,15 +5,11 @@ transport are simulated. All randomness derives from one seed, so a run is repro
 of random draws and of scheduled callbacks stays the same.
 """
 
-import dataclasses
 from collections import Counter
 from collections.abc import Callable, Container, Sequence
 from functools import lru_cache, partial
-from math import inf
 from random import Random
 from typing import TypeVarTuple
-
-from msgspec.structs import replace
 
 from gossip.core import effects as fx
 from gossip.core.adversarial_node import AdversarialNode
@@ -26,8 +22,6 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.lab.sim.clock import NodeClock, Scheduler
-from gossip.lab.sim.cpu import CpuLimit, SharedCpus
-from gossip.lab.sim.handshakes import Handshakes
 from gossip.lab.sim.network import PullCallback, SimNetwork, run_pull
 from gossip.lab.sim.node import Endpoint, SimNode
 from gossip.lab.sim.scenario import Links
@@ -57,16 +51,15 @@ class SimulatedWorld(Scheduler):
 
     Add nodes with `add_node`, and advance time with `run_until`. After calling a node's handler directly,
     pass its `Output` to `apply_output`. Checkers and meters attach through `observe` and the `on_*` lists.
-    With a `cpu_limit`, work takes CPU time (`cpu.py`), and connections begin with handshakes
-    (`handshakes.py`). Without one, a request takes one round trip and no CPU time.
+    A request takes one round trip and no CPU time. The subclass in `tools/cpu_model` adds those costs.
     """
 
-    def __init__(self, seed: int, links: Links | None = None, cpu_limit: CpuLimit | None = None) -> None:
+    can_overload = False  # whether a node may be too busy to send its heartbeats
+
+    def __init__(self, seed: int, links: Links | None = None) -> None:
         super().__init__()
         self.nodes: dict[Address, SimNode] = {}
         self.network = SimNetwork(links or Links(), Random(f"{seed} network"))
-        self.cpus = SharedCpus(self, cpu_limit) if cpu_limit is not None else None
-        self.handshakes = Handshakes(self, self.network, self.cpus) if self.cpus is not None else None
         self.alive_count = 0
         self.connections = 0
         self.bytes_read = 0  # by all nodes, in replies and on streams
@@ -105,6 +98,9 @@ class SimulatedWorld(Scheduler):
     def find_node(self, address: Address) -> SimNode | None:
         """Return the node, running or not, that has this address or alias, or None."""
         return self._routes.get(address)
+
+    def _find_endpoint(self, address: Address) -> Endpoint | None:
+        return self._routes.get(address) or self._guests.get(address)
 
     def read_clock(self, sim_node: SimNode) -> Instant:
         """Return the current time as this node's clocks show it."""
@@ -166,7 +162,7 @@ class SimulatedWorld(Scheduler):
 
     def _request_at_once(self, client: Address, peer: Address, request: bytes) -> bytes:
         """Return a peer's reply without taking time, or b"" if it is down, frozen, unreachable or lying."""
-        target = self._routes.get(peer) or self._guests.get(peer)
+        target = self._find_endpoint(peer)
         if not target or not target.alive or target.frozen_until > self.now:
             return b""
         reply = target.build_reply(client.host, request, target.clock.read(self.now))
@@ -184,10 +180,10 @@ class SimulatedWorld(Scheduler):
             if sim_node.generation == generation:
                 self.handle(sim_node, sim_node.node.handle_start)
 
-        if self.cpus is not None:
-            self.cpus.run(sim_node.address, self.cpus.limit.start_s, begin)
-        else:
-            self.call_at(self.now, begin)  # deferred, so that nodes that start together find each other
+        self._schedule_start(sim_node, begin)
+
+    def _schedule_start(self, sim_node: SimNode, begin: Callable[[], None]) -> None:
+        self.call_at(self.now, begin)  # deferred, so that nodes that start together find each other
 
     def add_guest(self, guest: Endpoint) -> None:
         """Make an endpoint that is not a gossipd node reachable, and report it to `on_aliases`."""
@@ -224,8 +220,6 @@ class SimulatedWorld(Scheduler):
         sim_node = self.nodes[address]
         sim_node.frozen_until = self.now + for_s
         sim_node.frozen_for_s = for_s
-        if self.cpus is not None:
-            self.cpus.pause(address)
         self.call_at(sim_node.frozen_until, lambda: self._wake(sim_node))
         self.streams.watch_for_silence()
 
@@ -242,8 +236,6 @@ class SimulatedWorld(Scheduler):
             sim_node.deferred = []
             for callback in deferred:
                 callback()
-            if self.cpus is not None:
-                self.cpus.resume(sim_node.address)
 
     def when_awake(
         self, sim_node: SimNode, generation: int, callback: Callable[[], None], lines: int = 0
@@ -251,13 +243,9 @@ class SimulatedWorld(Scheduler):
         """Run a callback as soon as the node has a core and is not frozen.
 
         Drop the callback if the node has stopped since `generation`. `lines` is the length of the reply that
-        the callback parses.
+        the callback parses, for a subclass that charges CPU time.
         """
-        if self.cpus is None:
-            self._when_thawed(sim_node, generation, callback)
-        else:
-            cost_s = self.cpus.limit.handler_s + lines * self.cpus.limit.line_s
-            self.cpus.run(sim_node.address, cost_s, lambda: self._when_thawed(sim_node, generation, callback))
+        self._when_thawed(sim_node, generation, callback)
 
     def _when_thawed(self, sim_node: SimNode, generation: int, callback: Callable[[], None]) -> None:
         """Run a callback now, or when the node thaws. Drop it if the node has stopped since `generation`."""
@@ -353,31 +341,17 @@ class SimulatedWorld(Scheduler):
 
         Return a function that spares the server a handshake that has not begun yet.
         """
-        target = self._routes.get(request.peer) or self._guests.get(request.peer)
+        target = self._find_endpoint(request.peer)
         if target is None:
             self.pulls_outside[request.peer] += 1
-        if self.handshakes is None or target is None:
-            self.spawn(run_pull(self, self.network, client, request, target), done)
-            return lambda: None
-        began = self.now
-        deadline = began + request.timeout_s
-        connect_s = inf
+        self.spawn(run_pull(self, self.network, client, request, target), done)
+        return lambda: None
 
-        def note_connection() -> None:
-            nonlocal connect_s
-            connect_s = self.now - began
-
-        def finish(result: RawReply | RequestFailure) -> None:
-            done(dataclasses.replace(result, connect_s=connect_s) if isinstance(result, RawReply) else result)
-
-        def pull(failure: RequestFailure | None) -> None:
-            if failure is not None:
-                done(failure)
-            else:
-                rest = replace(request, timeout_s=deadline - self.now)
-                self.spawn(run_pull(self, self.network, client, rest, target, is_connected=True), finish)
-
-        return self.handshakes.connect(client, target, deadline, pull, note_connection)
+    def connect(
+        self, client: SimNode, server: SimNode, deadline: float, done: Callable[[RequestFailure | None], None]
+    ) -> None:
+        """Open a stream's connection, and call `done` with the failure or None. Here that takes no time."""
+        done(None)
 
     def _deliver_result(
         self, sim_node: SimNode, request: SendRequest, result: RawReply | RequestFailure | None

@@ -7,11 +7,11 @@ from random import Random
 from gossip.core.settings import ExplainSettings, GossipSettings, NodeSettings, Settings, TlsSettings
 from gossip.core.wire.address import Address
 from gossip.lab.sim.clock import NodeClock
-from gossip.lab.sim.cpu import CpuLimit
 from gossip.lab.sim.node import SimNode
 from gossip.lab.sim.roster import make_node_address
 from gossip.lab.sim.scenario import Links
-from gossip.lab.sim.world import SimulatedWorld
+from tools.cpu_model.cpu import CpuLimit
+from tools.cpu_model.world import CpuLimitedWorld
 from tools.search.honest.plan import (
     START_S,
     CpuQuota,
@@ -63,7 +63,7 @@ class HonestCluster:
 
     def __init__(self, plan: Plan) -> None:
         self.plan = plan
-        self.world = SimulatedWorld(plan.random_seed, _LAN, _choose_cpu_limit(plan))
+        self.world = CpuLimitedWorld(plan.random_seed, _LAN, cpu_limit=_choose_cpu_limit(plan))
         self.addresses = {node: make_node_address(node) for node in range(1, plan.nodes + 1)}
         for subnet, nodes in enumerate(plan.subnets, start=1):
             for node in nodes:
@@ -150,7 +150,6 @@ class HonestCluster:
 
     def _compete(self, process: Address, until_s: float) -> None:
         """Run a busy loop on the shared core until `until_s`, as a process outside the cluster."""
-        assert self.world.cpus is not None
         if self.world.now < until_s:
             self.world.cpus.run(process, _COMPETITOR_JOB_S, partial(self._compete, process, until_s))
 
@@ -214,7 +213,6 @@ class HonestCluster:
                     self.addresses[node]: each.share for each in losses for node in each.nodes
                 }
             case CpuQuota():
-                assert self.world.cpus is not None
                 for node in changed.nodes:
                     shares = [each.share for each in self.plan.find(CpuQuota, now, now) if node in each.nodes]
                     self.world.cpus.set_quota(self.addresses[node], min(shares, default=None))

@@ -5,10 +5,11 @@ import re
 import pytest
 
 from gossip.core.settings import Settings
-from gossip.lab.sim.cpu import CpuLimit
 from gossip.lab.sim.network import block_between
 from tests.support.core.starts import StartingWorld
 from tests.support.simulated_nodes import start_cluster
+from tools.cpu_model.cpu import CpuLimit
+from tools.cpu_model.world import CpuLimitedWorld
 
 ROUND_S = 3.1  # the first node of a cluster reads a table in its first round
 DEADLINE_S = 6.2
@@ -59,7 +60,10 @@ def test_a_chain_of_fresh_nodes_waits_until_it_reaches_the_cluster(world):
 
 
 def test_a_busy_host_waits_for_all_members_and_so_does_a_node_that_joins_through_it():
-    world = StartingWorld(0, cpu_limit=CpuLimit(cores=64, start_s=0.001))
+    class BusyWorld(StartingWorld, CpuLimitedWorld):
+        pass
+
+    world = BusyWorld(0, cpu_limit=CpuLimit(cores=64, start_s=0.001))
     start_cluster(world, Settings(), 60)
     world.run_for(3)
     busy = world.start(61)

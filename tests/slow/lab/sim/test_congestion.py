@@ -12,11 +12,12 @@ from gossip.core.detection.congestion import CongestionControl
 from gossip.core.effects import Instant, ReplyStep
 from gossip.core.events import Event, MemberBlacklisted, PullFailed, PullFinished
 from gossip.core.wire.address import Address
-from gossip.lab.sim.cpu import CpuLimit
 from gossip.lab.sim.node import SimNode
 from gossip.lab.sim.roster import make_node_address
 from gossip.lab.sim.world import SimulatedWorld
 from tests.support.core.harness import make_settings
+from tools.cpu_model.cpu import CpuLimit
+from tools.cpu_model.world import CpuLimitedWorld
 
 # A slow host, so that 45 nodes overload it as 200 overload a real one.
 SLOW_HOST = CpuLimit(
@@ -61,7 +62,7 @@ class Cluster:
     """Nodes that require TLS and join through the first address, with counts of their events."""
 
     def __init__(self, addresses: Sequence[Address], limit: CpuLimit | None = None) -> None:
-        self.world = SimulatedWorld(1, cpu_limit=limit)
+        self.world = SimulatedWorld(1) if limit is None else CpuLimitedWorld(1, cpu_limit=limit)
         self.addresses = addresses
         self.counts = Counter[type[Event]]()
         self.world.observe(self._count, PullFinished, PullFailed, MemberBlacklisted)
@@ -129,7 +130,6 @@ def test_after_outside_load_all_agree_and_detect_failures_as_fast_as_before() ->
     assert cluster.time_convergence(within_s=10) < inf
     cluster.run(10)
     cpus = cluster.world.cpus
-    assert cpus is not None
     for hog in on_own_hosts(200):  # together they keep the core busy for 20 s
         cpus.run(hog, 0.1, lambda: None)
     cluster.run(30)

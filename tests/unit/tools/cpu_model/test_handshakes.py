@@ -7,12 +7,12 @@ import pytest
 from gossip.core.settings import Settings, TlsSettings
 from gossip.core.wire.reply import RequestFailure
 from gossip.lab.sim.clock import NodeClock, Scheduler
-from gossip.lab.sim.cpu import CpuLimit, SharedCpus
-from gossip.lab.sim.handshakes import Handshakes
 from gossip.lab.sim.network import SimNetwork
 from gossip.lab.sim.node import Endpoint
 from gossip.lab.sim.roster import make_node_address
 from gossip.lab.sim.scenario import Links
+from tools.cpu_model.cpu import CpuLimit, SharedCpus
+from tools.cpu_model.handshakes import Handshakes
 
 LIMIT = CpuLimit(cores=200)
 

@@ -20,9 +20,9 @@ from dataclasses import dataclass
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RequestFailure
 from gossip.lab.sim.clock import Scheduler
-from gossip.lab.sim.cpu import SharedCpus
 from gossip.lab.sim.network import SimNetwork
 from gossip.lab.sim.node import Endpoint
+from tools.cpu_model.cpu import SharedCpus
 
 _FIRST_SYN_RETRY_S = 1.0
 _ADMITTED_AT_ONCE = 4
