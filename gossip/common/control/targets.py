@@ -37,16 +37,14 @@ def may_use_service() -> bool:
     return not os.environ.get(SOCKET_DIR_VARIABLE) and sockets.SERVICE_SOCKET.parent.exists()
 
 
-def connect_to_node(
-    target: str | None, option_name: str = "--socket", *, only_reads: bool = False
-) -> socket.socket:
+def connect_to_node(target: str | None, *, only_reads: bool = False) -> socket.socket:
     """Connect to the node that `target` names: a socket path, an address, a node name or a port.
 
     If `target` is None, use the only running node: one of this user's, or the system service. A client
     that `only_reads` may also use the only node that is no program's. Raise SocketError if no node is found,
-    or AmbiguousNodeError, which mentions `option_name`, if several are.
+    or AmbiguousNodeError if several are.
     """
-    return locate_node(target, option_name, only_reads=only_reads)[0]
+    return locate_node(target, only_reads=only_reads)[0]
 
 
 def locate_node(

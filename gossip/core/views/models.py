@@ -169,7 +169,6 @@ class NodeStatus(Struct, frozen=True):
     tombstones: Mapping[TombstoneStatus, int]  # counts by status, without `failed_candidates`
     strategy: str | None  # None for an honest node
     trust: str
-    revision: int = 0  # changes whenever the list of members or a member's status does
     is_reachable: bool = True  # False if no member has connected for a long time
     is_partitioned: bool = False  # whether it lost so many members at once that it is probably isolated
     clock_ahead_s: float | None = None  # the skew, if peers reject its records because of it

@@ -110,7 +110,6 @@ class NodeViews:
             tombstones=Counter(STATUS_BY_STATE[state] for state in (*listed, *displaced)),
             strategy=self.get_strategy(),
             trust=self._settings.current.gossip.trust,
-            revision=membership.changes.revision,
             is_reachable=self_check.is_reachable,
             is_partitioned=self_check.is_partitioned,
             clock_ahead_s=self_check.clock_ahead_s,

@@ -81,9 +81,9 @@ def resolve_host(node: NodeApi, text: str, *, prefer_tombstone: bool = False) ->
     raise UsageError(f"no known node {has} {as_text.escape_input(port)}{hint}")
 
 
-def parse_tag_argument(tag: str, expected: str) -> tuple[str, str]:
-    """Split `KEY=VALUE` or `KEY=` into key and value. Otherwise raise UsageError with `expected`."""
+def parse_tag_argument(tag: str) -> tuple[str, str]:
+    """Split `KEY=VALUE` or `KEY=` into key and value. Otherwise raise UsageError."""
     pair = split_key_value(tag)
     if pair is None:
-        raise UsageError(f"{expected}; got {as_text.escape_input(tag)}")
+        raise UsageError(f"expected KEY=VALUE, or KEY= to remove a tag; got {as_text.escape_input(tag)}")
     return pair

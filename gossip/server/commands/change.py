@@ -155,9 +155,7 @@ def _tags(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResul
     """Run `tags`: apply any `KEY=VALUE` changes, then show the local tags and warn of likely mistakes."""
     tags = next(view.tags for view in node.members() if view.is_own)
     if args:
-        changes = dict(
-            parse_tag_argument(text, "expected KEY=VALUE, or KEY= to remove a tag") for text in args
-        )
+        changes = dict(map(parse_tag_argument, args))
         try:
             tags = node.set_tags(changes)
         except ValueError as error:

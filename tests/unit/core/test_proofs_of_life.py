@@ -75,15 +75,15 @@ def test_a_failed_recheck_and_another_proof_make_the_member_unreachable_until_it
     world.prove(proof)
     world.await_probe()
     world.fail(A, failure)
-    versions = [world.node.views.status().revision]
+    versions = [world.node.table.changes.revision]
     assert world.prove(proof).events == [ev.MemberUnreachable(A, B)]
-    versions.append(world.node.views.status().revision)
+    versions.append(world.node.table.changes.revision)
     assert not world.node.views.member(A, world.now).usable
     assert not world.node.membership.detector.is_available(A)
     world.await_probe()
     world.reply(A, SAME)
     assert world.node.views.member(A, world.now).usable
-    assert len({*versions, world.node.views.status().revision}) == 3  # discovery follows each change
+    assert len({*versions, world.node.table.changes.revision}) == 3  # discovery follows each change
 
 
 def test_a_refutation_does_not_cancel_the_recheck_and_its_failure_still_counts():
