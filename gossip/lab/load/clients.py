@@ -1,8 +1,9 @@
 """The load tester's clients. Each kind is a function that performs one interaction; a worker calls it in a
 loop.
 
-Pulling clients use the node's own request client, and raise OSError or BadReply when a pull fails.
-Misbehaving clients expect to be disconnected, and raise OSError only if they cannot connect.
+Pulling clients use the node's own request client. They return whether the pull was retried, and raise OSError
+or BadReply if it fails. Misbehaving clients expect to be disconnected, and raise OSError only if they cannot
+connect.
 """
 
 import struct
@@ -18,6 +19,7 @@ import gevent
 from gevent import socket
 
 from gossip.common.util.system import bind_source_ip, defer_handshake_ack
+from gossip.core.detection.congestion import CLOSED_REASONS, draw_shed_pause_s
 from gossip.core.settings import PullSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.messages import ASK
@@ -49,7 +51,8 @@ _LINGER_RESET = struct.pack("ii", 1, 0)  # SO_LINGER with a timeout of 0: close(
 class LoadContext:
     """The state shared by all clients of one process: the target, transport, reply checkers and tally.
 
-    `pull_request` is the `#pull` line that anti-entropy clients send next.
+    `pull_request` is the `#pull` line that anti-entropy clients send next. `count_clients` returns how many
+    clients are at work. Each stands for a member, and the members of a larger cluster pause for longer.
     """
 
     def __init__(self, target: Address, timeout_s: float, rng: Random, tls: ClientTls | None = None) -> None:
@@ -61,6 +64,7 @@ class LoadContext:
         self.pull_request = EMPTY_DIGEST_PULL
         self.rubbish_prefixes = cycle(_RUBBISH_PREFIXES)  # in turn, so that a short load has every kind
         self.tally = Tally()
+        self.count_clients: Callable[[], int] = lambda: 1
         self.transport = tls.make_transport() if tls else None
         self.source_ip = tls.source_ip if tls else None
         self._may_fall_back = tls is not None and tls.is_optional
@@ -103,39 +107,55 @@ def speaks_http(target: Address, timeout_s: float) -> bool:
 # Clients that pull.
 
 
-def pull_legacy_table(load: LoadContext) -> None:
+def pull_legacy_table(load: LoadContext) -> bool:
     """Pull the legacy table, as a legacy peer does, and validate it. This is the kind `honest`."""
-    _validate_reply(load.exchange(b""), load.checkers["honest"])
+    reply, is_retried = _exchange_with_retries(load, b"")
+    _validate_reply(reply, load.checkers["honest"])
+    return is_retried
 
 
-def request_record(load: LoadContext) -> None:
+def request_record(load: LoadContext) -> bool:
     """Request the node's own record, as a probe does, and validate it. This is the kind `ask`."""
-    _request_with_retry(load, ASK, load.checkers["ask"])
+    reply, is_retried = _exchange_with_retries(load, ASK)
+    _validate_reply(reply, load.checkers["ask"])
+    return is_retried
 
 
-def pull_differences(load: LoadContext) -> None:
+def pull_differences(load: LoadContext) -> bool:
     """Run one anti-entropy exchange, as a native peer does every round. This is the kind `pull`."""
     request = load.pull_request
     checker = load.checkers["pull"]
-    if _request_with_retry(load, request, checker) or request == EMPTY_DIGEST_PULL:
+    reply, is_retried = _exchange_with_retries(load, request)
+    if _validate_reply(reply, checker) or request == EMPTY_DIGEST_PULL:
         load.pull_request = next_pull_request(request, checker.last_valid)
+    return is_retried
 
 
-def _request_with_retry(load: LoadContext, request: bytes, checker: ReplyChecker) -> bool:
-    """Send a request line and validate the reply as `_validate_reply` does. Retry once after a reset.
+def _exchange_with_retries(load: LoadContext, request: bytes) -> tuple[bytes, bool]:
+    """Call `load.exchange`, and retry as a member would. Return the reply, and whether it took a retry.
 
-    If the line arrives late, the node takes the client for a legacy peer, and the line can hit the closing
-    socket and reset it. On a busy host that happens about once in 10,000 requests. Real nodes retry too. A
-    retry that succeeds is tallied here.
+    A TLS connection that was shed or closed unanswered is repeated after a member's pauses. Without TLS, a
+    request line is repeated once after a reset. If the line arrives late, the node takes the client for a
+    legacy peer, and the line can hit the closing socket. A busy host does that once in 10,000 requests.
     """
-    try:
-        return _validate_reply(load.exchange(request), checker)
-    except RequestError as error:
-        if error.failure.reason != ReplyEnd.RESET:
-            raise
-    has_changed = _validate_reply(load.exchange(request), checker)
-    load.tally.retried += 1
-    return has_changed
+    repeats = 0
+    while True:
+        try:
+            return load.exchange(request), repeats > 0
+        except RequestError as error:
+            failure = error.failure
+            pause_s = None
+            if failure.is_shed:
+                load.tally.shed += 1
+                load.tally.last_shed_at = monotonic()
+            if load.transport is not None and (failure.is_shed or failure.reason in CLOSED_REASONS):
+                pause_s = draw_shed_pause_s(repeats, load.count_clients(), load.rng)
+            elif request and failure.reason == ReplyEnd.RESET and not repeats:
+                pause_s = 0.0
+            if pause_s is None:
+                raise
+        gevent.sleep(pause_s)
+        repeats += 1
 
 
 def _validate_reply(reply: bytes, checker: ReplyChecker) -> bool:
@@ -222,7 +242,7 @@ def _connect(load: LoadContext, receive_buffer: int = 0, *, sends_first: bool = 
 
 
 # The keys are the kinds that users name in `--mix` and find in reports.
-PULLING_CLIENTS: dict[str, Callable[[LoadContext], None]] = {
+PULLING_CLIENTS: dict[str, Callable[[LoadContext], bool]] = {
     "honest": pull_legacy_table,
     "ask": request_record,
     "pull": pull_differences,
@@ -233,4 +253,4 @@ MISBEHAVING_CLIENTS = {
     "rubbish": send_rubbish,
     "flood": connect_and_close,
 }
-CLIENT_KINDS = PULLING_CLIENTS | MISBEHAVING_CLIENTS
+CLIENT_KINDS: dict[str, Callable[[LoadContext], object]] = {**PULLING_CLIENTS, **MISBEHAVING_CLIENTS}

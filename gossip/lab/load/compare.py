@@ -39,7 +39,7 @@ from gossip.lab.load.notes import find_notes
 from gossip.lab.load.options import distribute_clients
 from gossip.lab.load.report import errors_to_json, format_errors
 from gossip.lab.load.summary import LoadOptions, LoadSummary
-from gossip.lab.load.tally import BadReply
+from gossip.lab.load.tally import OVERLOADED, BadReply
 from gossip.lab.load.target import TargetError, spawn_node
 from gossip.lab.load.usage import read_cpu_s, read_usage
 
@@ -132,6 +132,8 @@ def compare_versions(
                 counts.update(summary.failed_pulls)
                 if summary.has_unexpected_failures and summary.outcomes.unfinished:
                     counts[options.commonest_pull, "unfinished"] += summary.outcomes.unfinished
+                if summary.has_shed_below_rate:
+                    counts[options.commonest_pull, OVERLOADED] += summary.total.retried
             on_round_done(number + 1)
     comparisons = {}
     for name in _METRIC_LABELS:

@@ -1,12 +1,13 @@
 """A locustfile that runs the clients of `gossipd.py load` as Locust users, for tests from many hosts.
 
 Each pull is one Locust request. As in `load`, misbehaving clients count towards neither rate nor latency.
-The exit status follows the rule of `load`: pending pulls get their outcome, and an interrupted test fails.
+The exit status follows the rule of `load`: pending pulls get their outcome, and a test fails if it is
+interrupted or loses a worker.
 """
 
 import logging
 from argparse import SUPPRESS
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache, partial
 from random import Random
 from time import monotonic, time
@@ -31,12 +32,13 @@ from gossip.lab.load.options import (
     prepare_tls,
     read_tls_settings,
 )
-from gossip.lab.load.summary import GRACE_S, STRAGGLER_SHARE, decide_exit_status
+from gossip.lab.load.summary import STRAGGLER_SHARE, decide_exit_status
 from gossip.lab.load.tally import ERROR_PAUSE_S, TIMEOUT_REASONS, BadReply, error_reason
 
 _PREPARING = Semaphore()  # otherwise every user would resolve the host and read the secret at once
 _TIMER_SLACK_S = 0.5  # Locust starts the timer of `--run-time` shortly before it fires `test_start`
 _REPORT_WAIT_S = 10.0  # how long a worker may take to report after its last pull
+_REPEATS_S = 60.0  # more than the shed handshakes of one pull and their pauses take
 _speaks_http = cache(speaks_http)
 
 
@@ -46,14 +48,19 @@ class Progress:
 
     began, ended: the monotonic times of `test_start` and of the first `test_stopping` after it.
     rate_until: after the end, the Unix time up to which Locust measures the rate.
+    awaited_workers: in a master, the workers that took part and have not reported their end of the test.
     """
 
     began: float | None = None
     ended: float | None = None
     pulls: int = 0
     rate_until: float = 0.0
+    awaited_workers: set[str] = field(default_factory=set)
 
-    def begin(self, **_: object) -> None:
+    def begin(self, environment: Environment, **_: object) -> None:
+        if isinstance(environment.runner, MasterRunner):
+            workers = environment.runner.clients
+            self.awaited_workers = {worker.id for worker in workers.all if worker not in workers.missing}
         self.began = monotonic()
         self.ended = None
         self.pulls = 0
@@ -62,6 +69,13 @@ class Progress:
         if self.ended is None:
             self.ended = monotonic()
             self.rate_until = time()
+
+    def observe_report(self, client_id: str, data: dict[str, Any], **_: object) -> None:
+        """Note a worker's report. Its last one counts no users, and must not come before the test's end."""
+        if data["user_count"]:
+            self.awaited_workers.add(client_id)
+        elif self.ended is not None:
+            self.awaited_workers.discard(client_id)
 
     @property
     def duration_s(self) -> float:
@@ -138,7 +152,9 @@ def _shared_context(environment: Environment) -> LoadContext:
     parse_mix(options.mix)
     target = parse_target("--host", environment.host or "", allow_remote=options.allow_remote)
     tls = read_tls_settings(getattr(options, "secret", ()), getattr(options, "set", ()))
-    return LoadContext(target, options.timeout_s, Random(), prepare_tls(tls, target))
+    load = LoadContext(target, options.timeout_s, Random(), prepare_tls(tls, target))
+    load.count_clients = lambda: environment.runner.user_count if environment.runner else 1
+    return load
 
 
 def check_arguments(environment: Environment, **_: object) -> None:
@@ -164,7 +180,7 @@ def assign_weights(environment: Environment, **_: object) -> None:
 def await_pending_pulls(environment: Environment, **_: object) -> None:
     """Make a test wait for its last pulls. Locust would drop them, and pass a node that answered none."""
     options: Any = environment.parsed_options
-    environment.stop_timeout = options.stop_timeout or options.timeout_s + GRACE_S
+    environment.stop_timeout = options.stop_timeout or options.timeout_s + _REPEATS_S
 
 
 def restore_stop_timeout(environment: Environment, **_: object) -> None:
@@ -198,7 +214,7 @@ def await_last_reports(environment: Environment, **_: object) -> None:
 
 
 def set_exit_status(environment: Environment, **_: object) -> None:
-    """Fail a test that got no answer or ended before its `--run-time`. Locust judges all other tests."""
+    """Fail a test that got no answer, lost a worker or ended early. Locust judges all other tests."""
     options: Any = environment.parsed_options
     if options.worker:
         return
@@ -207,11 +223,14 @@ def set_exit_status(environment: Environment, **_: object) -> None:
     is_unanswered = has_pulled and total.num_requests == total.num_failures
     if is_unanswered:
         logging.getLogger(__name__).error("No pull was answered by %s", environment.host)
+    if lost := ", ".join(sorted(_progress.awaited_workers)):
+        logging.getLogger(__name__).error("These results are partial, because a worker was lost: %s", lost)
+    has_failed = is_unanswered or bool(lost)
     is_timed = options.run_time and not environment.shape_class  # a load shape decides when its test ends
     is_interrupted = bool(is_timed) and _progress.duration_s < options.run_time - _TIMER_SLACK_S
-    if is_unanswered or is_interrupted:
+    if has_failed or is_interrupted:
         environment.process_exit_code = decide_exit_status(
-            has_failed=is_unanswered or total.num_failures > 0, is_interrupted=is_interrupted
+            has_failed=has_failed or total.num_failures > 0, is_interrupted=is_interrupted
         )
 
 
@@ -227,6 +246,7 @@ events.init.add_listener(lambda **_: gevent.get_hub().loop.update_now())
 events.test_start.add_listener(assign_weights)
 events.test_start.add_listener(await_pending_pulls)
 events.test_start.add_listener(_progress.begin)
+events.worker_report.add_listener(_progress.observe_report)
 events.test_stopping.add_listener(_progress.end)
 events.test_stop.add_listener(restore_stop_timeout)
 events.test_stop.add_listener(send_last_report)

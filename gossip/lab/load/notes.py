@@ -8,7 +8,7 @@ from typing import Final
 
 from gossip.core.text import format_significant
 from gossip.lab.load.summary import BUSY_SHARE, LoadSummary
-from gossip.lab.load.tally import OVERLOADED, NodeActivity
+from gossip.lab.load.tally import NodeActivity
 
 _SYN_RETRY_S: Final = 1.0
 _DURING_STALL: Final[dict[NodeActivity, str]] = {
@@ -66,7 +66,7 @@ def _about_node(summary: LoadSummary) -> _Candidates:
     """Return the notes about what the node was observed to do."""
     server = summary.server
     starved = 0.0 if server is None else server.wait_s / max(summary.total.elapsed_s, 1e-9)
-    shed = summary.count_failed(OVERLOADED)
+    shed = summary.total.shed
     was_delayed = summary.failed or summary.latency_us.max >= 1_000_000 * _SYN_RETRY_S
     hidden = (
         " A closed loop sends no requests during a stall, so the percentiles hardly show it; "
@@ -131,8 +131,8 @@ def _about_results(summary: LoadSummary) -> _Candidates:
         ),
         "retried": (
             total.retried,
-            f"{total.retried:,} pulls were answered only on a retry, after a connection reset. "
-            "Their latency includes both attempts.",
+            f"{total.retried:,} pulls were answered only on a retry, after a shed handshake or a reset. "
+            "Their latency includes all attempts, and the pauses between them.",
         ),
         "interrupted": (summary.interrupted, "The test was interrupted: these results are partial."),
     }

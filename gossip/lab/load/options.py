@@ -145,7 +145,7 @@ def _build_parser() -> argparse.ArgumentParser:
 def add_client_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the options that `load` and the locustfile share."""
     add = parser.add_argument
-    timeout = "a pull fails after S seconds (default 10)"
+    timeout = "a pull fails if an attempt takes S seconds (default 10)"
     add("--mix", metavar="KIND=WEIGHT,...", default="honest=1", help="kinds of clients")
     add("--timeout-s", type=positive_seconds, default=10.0, metavar="S", help=timeout)
     add("--allow-remote", action="store_true", help="allow a TARGET on another host")

@@ -19,7 +19,7 @@ from gossip.lab.load.report import (
     setup_to_json,
     timeline_to_json,
 )
-from gossip.lab.load.summary import LoadOptions, LoadSummary, Verdict, decide_exit_status
+from gossip.lab.load.summary import SUSTAINED_SHARE, LoadOptions, LoadSummary, Verdict, decide_exit_status
 from gossip.lab.load.tally import OVERLOADED
 from gossip.lab.load.target import TargetError
 
@@ -28,7 +28,6 @@ _STEP_S = 1.0
 _LONG_STEP_S = 5.0
 _WARMUP_S = 0.2
 _GROWTH: Final = 1.5
-_SUSTAINED_SHARE: Final = 0.95  # a rate is sustained if this share of the scheduled pulls is answered
 _BISECTION_STEPS: Final = 2  # steps between the last sustained rate and the first failed one
 _BAR_WIDTH: Final = 30
 
@@ -41,7 +40,7 @@ class RampStep(NamedTuple):
 
     @property
     def has_reached_rate(self) -> bool:
-        return self.summary.pulls_per_s >= _SUSTAINED_SHARE * self.rate
+        return self.summary.pulls_per_s >= SUSTAINED_SHARE * self.rate
 
     @property
     def has_faults(self) -> bool:
@@ -57,6 +56,7 @@ class RampStep(NamedTuple):
         return (
             self.has_reached_rate
             and summary.is_complete
+            and not summary.total.shed  # a step is too short for the repeats to pile up and fail
             and not summary.ran_out_of_clients
             and not summary.has_unexpected_failures
             and all(each.holds(summary) for each in limits)
@@ -211,7 +211,7 @@ def _is_too_short(step: RampStep, ramp: Ramp) -> bool:
     overloaded node's, this node's median latency is no higher than in the first step.
     """
     first = ramp.steps[0] if ramp.steps else step
-    has_queue = step.latency_ms(0.5) > 2 * first.latency_ms(0.5)
+    has_queue = step.summary.total.shed > 0 or step.latency_ms(0.5) > 2 * first.latency_ms(0.5)
     return not (step.has_reached_rate or has_queue or step.summary.failed) and step.summary.is_complete
 
 

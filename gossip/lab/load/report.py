@@ -184,6 +184,7 @@ def format_summary(summary: LoadSummary) -> list[str]:
     )
     return [
         *([failure] if summary.has_unexpected_failures else []),
+        *(["FAILED: the node did not keep up with --rate"] if summary.has_shed_below_rate else []),
         *(each.format() for each in summary.verdicts),
         *report["notes"],
         f"{summary.target}: {total.pulls:,} pulls answered in {total.elapsed_s:.1f} s, "

@@ -121,11 +121,12 @@ class StallMonitor:
 
 
 def _count_responses(tally: Tally) -> int:
-    """Return how many pulls have ended in any other way than a timeout."""
+    """Return how many handshakes were shed, plus the pulls that ended in any other way than a timeout."""
     errors = tally.errors.items()
-    return tally.pulls + sum(
+    failed = sum(
         n for (kind, reason), n in errors if kind in PULLING_CLIENTS and reason not in TIMEOUT_REASONS
     )
+    return tally.pulls + tally.shed + failed
 
 
 def _classify(before: ProcessUsage | None, after: ProcessUsage | None, elapsed_s: float) -> NodeActivity:

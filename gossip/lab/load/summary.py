@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 BUSY_SHARE: Final = 0.85
 GRACE_S: Final = 1.0  # pending pulls get at least this long after the test's duration
 STRAGGLER_SHARE: Final = 0.05  # a rate omits the final wait for at most this share of the pulls
+SUSTAINED_SHARE: Final = 0.95  # a rate is sustained if this share of the scheduled pulls is answered
 _LATE_SHARE = 0.01
 _PAUSE_MIN_S = 0.25
 _COMPARE = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
@@ -158,7 +159,7 @@ class Verdict(NamedTuple):
 class Outcomes(NamedTuple):
     """What became of the pulls that were `due`. The other four counts add up to that number.
 
-    succeeded, retried: got a valid reply at the first attempt, or at the second.
+    succeeded, retried: got a valid reply at the first attempt, or at a later one.
     failed: ended with a named error.
     unfinished: never started, or were still in progress when the test ended.
     """
@@ -338,9 +339,21 @@ class LoadSummary:
         return (self.failed > 0 or has_backlog) and not is_limited
 
     @property
+    def has_shed_below_rate(self) -> bool:
+        """Whether the node shed handshakes, and fell behind the rate of an open loop.
+
+        Such a test may have no failed pull, because the repeats succeed once the load has ended. Failed
+        pulls are left out of the rate that is required, because a `failed` limit may allow them.
+        """
+        if self.options.rate is None or not self.total.shed or self.is_cut_short:
+            return False
+        required = self.options.rate * (1 - self.failed / max(1, self.outcomes.due))
+        return self.pulls_per_s < SUSTAINED_SHARE * required
+
+    @property
     def exit_status(self) -> int:
         return decide_exit_status(
-            has_failed=self.has_unexpected_failures or bool(self.lost_workers),
+            has_failed=self.has_unexpected_failures or self.has_shed_below_rate or bool(self.lost_workers),
             misses_limit=not all(each.is_met for each in self.verdicts),
             is_interrupted=self.interrupted,
         )
@@ -353,17 +366,23 @@ class LoadSummary:
         latencies after the last start. One reply of 4 s would otherwise halve the rate of a 4 s test. The
         backlog of an overloaded node stays in, because it raises the median as it grows. At most
         `STRAGGLER_SHARE` of the pulls are omitted: if 400 of 1,000 replies are late, the node has stalled.
+
+        It also omits the retries that are answered later still, because the node idles during their pauses.
         """
         options = self.options
         sending_s = max(options.duration_s or 0.0, *(each.last_start_s for each in self.worker_tallies))
         cutoff_s = sending_s + 2 * self.latency_us.quantile(0.5) / 1_000_000
         answers_s = sorted(at for each in self.worker_tallies for at in each.final_answers_s)
+        retries_s = sorted(at for each in self.worker_tallies for at in each.final_retries_s)
+        if not answers_s:  # nothing else shows how long the node worked
+            answers_s, retries_s = retries_s, []
         stragglers = min(sum(at > cutoff_s for at in answers_s), int(STRAGGLER_SHARE * self.total.pulls))
         answering_s = max(answers_s[: len(answers_s) - stragglers], default=0.0)
+        omitted = stragglers + sum(at > max(sending_s, answering_s) for at in retries_s)
         if options.rate is not None:  # even an idle node's last reply comes a round trip after the last start
             answering_s -= self.latency_us.quantile(0.0) / 1_000_000
         seconds = min(self.total.elapsed_s, max(sending_s, answering_s) or inf)
-        measured = (self.total.pulls - stragglers) / seconds if seconds else 0.0
+        measured = (self.total.pulls - omitted) / seconds if seconds else 0.0
         return min(measured, options.rate or measured)
 
     @property

@@ -11,7 +11,7 @@ from gossip.lab.load.usage import ProcessUsage
 from gossip.server.net.client import failure_from_error
 
 ERROR_PAUSE_S = 0.01  # don't hammer a target that refuses connections
-OVERLOADED = "overloaded"  # the reason for a pull whose TLS handshake the target shed
+OVERLOADED = "overloaded"  # the reason for a pull whose TLS handshake the target shed too often
 UNANSWERED = "unanswered"  # the reason for a pull that was hanging when the test ended
 TIMEOUT_REASONS = ("timeout", "quiet", UNANSWERED)  # "quiet" is a reply that stopped halfway
 LOCAL_REASONS = ("no_descriptors", "no_local_port", "no_memory")  # the client's own host is at fault
@@ -41,7 +41,8 @@ class Tally:
     `unfinished`.
 
     latency_us: by kind, the latencies of answered pulls in microseconds.
-    retried: how many of the answered pulls needed a second connection.
+    retried: how many of the answered pulls needed more than one connection.
+    shed, last_shed_at: how many handshakes the target shed, and the monotonic time of the last (not merged).
     received: bytes received.
     connections, errors: interactions started, by kind, and those that failed, by `(kind, reason)`.
     generator_late, clients_busy: pulls that started late because of the worker, or for lack of a client.
@@ -50,8 +51,8 @@ class Tally:
     peak_concurrency: the most pulls in progress at once; when merged, the sum of the workers' peaks.
     busy_s: the time for which pulls were in progress, summed over the pulls that have ended.
     seconds: the ended pulls again, by the whole seconds since the monotonic time `began`.
-    last_start_s, final_answers_s: when the last pull started, and when each answer has arrived since then,
-    in seconds since `began`; not merged.
+    last_start_s, final_answers_s, final_retries_s: when the last pull started, and when each answer to a
+    first attempt or to a retry has arrived since then, in seconds since `began`; not merged.
     longest_stall_s, stall_activity: the longest time that the worker spent waiting for any response, and what
     the target's process did meanwhile.
     stalls_s: the length of every such wait that was long enough to matter; not merged.
@@ -65,6 +66,8 @@ class Tally:
 
     latency_us: defaultdict[str, Histogram] = field(default_factory=lambda: defaultdict(Histogram))
     retried: int = 0
+    shed: int = 0
+    last_shed_at: float = 0.0
     received: int = 0
     connections: Counter[str] = field(default_factory=Counter)
     errors: Counter[tuple[str, str]] = field(default_factory=Counter)
@@ -78,6 +81,7 @@ class Tally:
     began: float = 0.0
     last_start_s: float = 0.0
     final_answers_s: list[float] = field(default_factory=list)
+    final_retries_s: list[float] = field(default_factory=list)
     longest_stall_s: float = 0.0
     stall_activity: NodeActivity = "unknown"
     stalls_s: list[float] = field(default_factory=list)
@@ -99,16 +103,23 @@ class Tally:
         """Count a new pull. It is unfinished until `count_answer` or `count_error` is called for it."""
         self.last_start_s = now - self.began
         self.final_answers_s.clear()
+        self.final_retries_s.clear()
         self.connections[kind] += 1
         self.unfinished += 1
         if self.unfinished > self.peak_concurrency:
             self.peak_concurrency = self.unfinished
 
-    def count_answer(self, kind: str, latency_s: float, now: float = 0.0) -> None:
+    def count_answer(
+        self, kind: str, latency_s: float, now: float = 0.0, *, is_retried: bool = False
+    ) -> None:
         """Count an unfinished pull as answered at the monotonic time `now`."""
         latency_us = int(1_000_000 * latency_s)
         self.unfinished -= 1
-        self.final_answers_s.append(now - self.began)
+        if is_retried:
+            self.retried += 1
+            self.final_retries_s.append(now - self.began)
+        else:
+            self.final_answers_s.append(now - self.began)
         self.latency_us[kind].record(latency_us)
         self.seconds[int(now - self.began)].latency_us.record(latency_us)
 
@@ -123,6 +134,7 @@ class Tally:
         for kind, latency in other.latency_us.items():
             self.latency_us[kind].merge(latency)
         self.retried += other.retried
+        self.shed += other.shed
         self.received += other.received
         self.connections += other.connections
         self.errors += other.errors

@@ -134,6 +134,7 @@ class Worker:
         ]
         self._pool = ClientPool(len(clients) - len(self._misbehaving), self._pull_repeatedly)
         self._pulling: dict[Greenlet, str] = {}  # the kind of each pull in progress, by its client
+        self.load.count_clients = lambda: len(self._pulling) * job.shard[1]
         self._waiting = 0  # the clients that wait for their pull to come due
         self._warming: set[Greenlet] = set()  # the clients whose pull the warm-up still waits for
         self._warmed = Event()
@@ -237,19 +238,20 @@ class Worker:
         load.tally.count_start(kind, began)
         self._pulling[client] = kind
         try:
-            PULLING_CLIENTS[kind](load)
+            is_retried = PULLING_CLIENTS[kind](load)
         except (OSError, BadReply) as error:
             self._count_failure(kind, error_reason(error), began)
             return False
         except GreenletExit:
-            if is_hanging(monotonic() - due, load.tally):
+            # While the node sheds, a long wait is the client's own pause.
+            if is_hanging(monotonic() - max(due, load.tally.last_shed_at), load.tally):
                 self._count_failure(kind, UNANSWERED, began)
             raise
         finally:
             ended = monotonic()
             del self._pulling[client]
             load.tally.busy_s += ended - max(began, load.tally.began)
-        load.tally.count_answer(kind, ended - due, ended)
+        load.tally.count_answer(kind, ended - due, ended, is_retried=is_retried)
         load.tally.outages.count_answer(began, ended)
         return True
 

@@ -2,6 +2,7 @@
 
 import csv
 import json
+import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -157,6 +158,28 @@ def test_a_test_that_ends_before_its_run_time_does_not_pass(tmp_path: Path, mode
     with closing(TableServer(lambda nth: TABLE)) as node:
         status, _ = measure(tmp_path, node.address, lambda: node.callers, *mode, "--run-time", "1h")
     assert status == 130
+
+
+@pytest.mark.parametrize("ending", [signal.SIGKILL, signal.SIGTERM], ids=["killed", "stopped"])
+def test_a_lost_worker_fails_the_test(tmp_path: Path, tmp_path_factory, ending: signal.Signals) -> None:
+    port = str(free_ports(1)[0])
+    worker = ("--worker", "--master-host", HOST, "--master-port", port)
+    master = ("--master", "--master-bind-host", HOST, "--master-bind-port", port, "--expect-workers", "2")
+    err = tmp_path / "err"
+    with (
+        closing(TableServer(lambda nth: TABLE)) as node,
+        locust(tmp_path_factory.mktemp("kept"), *worker),
+        locust(tmp_path_factory.mktemp("lost"), *worker) as lost,
+        locust(tmp_path, *HEADLESS, *master, "--host", node.address, "--users", "2") as process,
+    ):
+        wait_until(lambda: node.callers > 100 and "All users spawned" in err.read_text(), err.read_text)
+        lost.send_signal(ending)
+        lost.wait(DEADLINE_S)
+        if ending == signal.SIGTERM:
+            wait_until(lambda: ") quit." in err.read_text(), err.read_text)
+        process.terminate()
+        assert process.wait(DEADLINE_S) == 1
+    assert "a worker was lost" in err.read_text()
 
 
 def test_a_test_that_reaches_its_run_time_passes(tmp_path: Path, mode: tuple[str, ...]) -> None:

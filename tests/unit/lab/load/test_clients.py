@@ -2,6 +2,7 @@
 
 import socket
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -62,10 +63,36 @@ def test_a_slow_reader_gets_the_table_over_tls(secured):
     assert secured.tally.received == len(TABLE)
 
 
-def test_a_shed_handshake_is_named_as_overload(credentials):
+@pytest.fixture
+def pauses(monkeypatch):
+    """The pauses of the clients, which take no time and have no jitter."""
+    found = []
+    monkeypatch.setattr(clients, "gevent", Mock(sleep=found.append))
+    monkeypatch.setattr(Random, "uniform", lambda *_: 1.0)
+    return found
+
+
+@pytest.mark.parametrize(("count", "expected"), [(20, [0.25, 0.5, 1, 2, 4]), (1000, [1, 2, 4, 4, 4])])
+def test_a_pull_that_is_always_shed_fails_after_a_members_pauses(credentials, pauses, count, expected):
     with FakePeer(sends(HANDSHAKE_CANCELED, keep_open=True)) as node:
         load = LoadContext(node.address, WAIT_TIMEOUT_S, Random(), credentials)
+        load.count_clients = lambda: count
         assert reason_of_failure(load) == "overloaded"
+    assert (pauses, load.tally.shed) == (expected, 6)
+
+
+@pytest.mark.parametrize("kind", PULLING_CLIENTS)
+@pytest.mark.parametrize(
+    "behave", [sends(HANDSHAKE_CANCELED, keep_open=True), lambda conn, _: conn.recv(9999)]
+)
+def test_a_shed_or_closed_handshake_is_retried(secured, kind, behave, monkeypatch):
+    listener = secured.target
+    monkeypatch.setattr(clients, "gevent", Mock(sleep=lambda _: setattr(secured, "target", listener)))
+    with FakePeer(behave) as busy:
+        secured.target = busy.address
+        assert PULLING_CLIENTS[kind](secured) is True
+    assert secured.checkers[kind].last_valid == TABLE
+    assert PULLING_CLIENTS[kind](secured) is False
 
 
 def test_whole_lines_without_the_end_of_the_reply_are_no_success():
@@ -83,6 +110,6 @@ def test_only_a_successful_retry_counts_as_retried():
 
     with FakePeer(behave) as node:
         load = LoadContext(node.address, WAIT_TIMEOUT_S, Random())
-        clients.request_record(load)
+        assert clients.request_record(load) is True
         assert reason_of_failure(load, "ask") == "reset"
-    assert (load.tally.retried, len(node.client_ips)) == (1, 4)
+    assert len(node.client_ips) == 4

@@ -166,7 +166,7 @@ def test_a_killed_worker_ends_the_ramp_without_blaming_the_node():
     assert "killed by signal 9" in note and "at least 150 pulls/s" in conclusion
 
 
-@pytest.mark.parametrize("sign", ["overloaded", "backlog"])
+@pytest.mark.parametrize("sign", ["overloaded", "repeated", "backlog"])
 def test_overload_ends_a_ramp_but_fails_it_only_in_the_first_step(sign):
     def overloaded_above(capacity):
         def run(options):
@@ -175,6 +175,8 @@ def test_overload_ends_a_ramp_but_fails_it_only_in_the_first_step(sign):
             excess = max(0, int(options.rate - capacity))
             if sign == "backlog":
                 tally.missed = excess
+            elif sign == "repeated":
+                tally.shed = excess
             else:
                 tally.errors["honest", sign] = excess
             return summary
@@ -186,3 +188,12 @@ def test_overload_ends_a_ramp_but_fails_it_only_in_the_first_step(sign):
     assert format_ramp(ramp)[-1] == f"The node keeps up with {ramp.max_sustained_rate:,.0f} pulls/s."
     assert ramp_of(overloaded_above(20), "p1<1s").exit_status != 0
     assert ramp_of(overloaded_above(20)).exit_status == 1
+
+
+def test_a_step_with_a_shed_handshake_is_not_sustained_although_its_repeat_succeeds():
+    def run(options):
+        summary = node(5000)(options)
+        summary.worker_tallies[0].shed = int(options.rate > 500)
+        return summary
+
+    assert 400 < ramp_of(run).max_sustained_rate <= 500

@@ -70,7 +70,7 @@ def test_the_report_names_the_settings_that_spawn_changed():
 
 def test_the_report_states_each_outcome_and_the_concurrency():
     summary = summary_of(
-        error="overloaded", retried=4, unfinished=2, missed=3, busy_s=5.0, peak_concurrency=7
+        error="overloaded", shed=9, retried=4, unfinished=2, missed=3, busy_s=5.0, peak_concurrency=7
     )
     lines = format_summary(summary)
     assert "pulls        due 106, succeeded 96, retried 4, failed 1, unfinished 5" in lines

@@ -2,6 +2,8 @@
 
 import pytest
 
+from gossip.lab.load.report import format_summary
+from gossip.lab.load.tally import Tally
 from tests.unit.lab.load.test_notes import summary, worker
 
 
@@ -46,3 +48,28 @@ def test_the_status_stays_without_a_threshold_or_without_a_stall_of_the_node():
     assert summary(stalled(14)).exit_status == 0
     assert summary(worker(longest_pause_s=14.0, longest_gap_s=14.0), args=args).exit_status == 0
     assert summary(stalled(14), worker(longest_gap_s=0.02), args=args).exit_status == 0
+
+
+def shedding(late, *args):
+    """Return a 10 s test of 1,000 pulls, of which `late` were shed, and answered 3 s after the end."""
+    tally = Tally(elapsed_s=13.0, shed=late)
+    for number in range(1000):
+        tally.count_start("honest", number / 100)
+    for _ in range(1000 - late):
+        tally.count_answer("honest", 0.001, 10.0)
+    for _ in range(late):
+        tally.count_answer("honest", 4.0, 13.0, is_retried=True)
+    return summary(tally, args=("--duration-s", "10", *args))
+
+
+def test_the_last_pauses_do_not_count_as_the_nodes_time():
+    closed = shedding(200)
+    assert (closed.pulls_per_s, closed.exit_status) == (80, 0)
+
+
+@pytest.mark.parametrize("limit", [(), ("--expect", "failed<1%")])
+def test_a_node_that_sheds_and_falls_behind_the_rate_fails_without_a_failed_pull(limit):
+    behind = shedding(200, "--rate", "100", *limit)
+    assert (behind.failed, behind.exit_status) == (0, 1)
+    assert format_summary(behind)[0] == "FAILED: the node did not keep up with --rate"
+    assert shedding(10, "--rate", "100", *limit).exit_status == 0

@@ -233,3 +233,10 @@ def test_the_pulls_of_a_node_that_hangs_are_abandoned(run_worker, monkeypatch):
     monkeypatch.setattr(worker, "_CATCH_UP_S", 600.0)
     tally = run_worker("--clients", "1", "--rate", "1", "--duration-s", "0.1")
     assert tally.errors == {("honest", "unanswered"): 1}
+
+
+def test_a_pull_that_needed_a_repeat_counts_as_retried(run_worker, monkeypatch):
+    numbers = count()
+    monkeypatch.setitem(PULLING_CLIENTS, "honest", lambda load: next(numbers) < 3)
+    tally = run_worker("--clients", "1", "--pulls", "10")
+    assert (tally.pulls, tally.retried, tally.errors.total()) == (10, 3, 0)
