@@ -4,14 +4,16 @@
 A setting is identified by its key, `section.name`.
 
 Every value is validated, even if a later source overrides it, so that a ConfigError names the right source in
-that source's own syntax. Rules that involve several settings are checked last. Loading continues after an
-error, so that one run reports them all.
+that source's own syntax. Only an unset variable is excused by an override, because the file may be right
+on other hosts. Rules that involve several settings are checked last. Loading continues after an error, so
+that one run reports them all.
 
 `paths` are what `--config` names, and may include directories. Each `file` is one of the files found there.
 """
 
 import os
 import tomllib
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from operator import attrgetter
@@ -88,6 +90,8 @@ _SECRET_FILE = "GOSSIPD_SECRET_FILE"
 _CREDENTIAL = "cluster.secret"
 # A URL or a command may contain commas, so in their lists a comma separates only before the start of an item.
 _URL_LISTS: Final = ("log.sinks", "notify.urls")
+# Users expect these lists to add up over several files. To replace another list, such as seeds, is ordinary.
+_CUMULATIVE_LISTS: Final = ("hooks.run", *_URL_LISTS)
 # Validation does not split these settings at commas, so `_split_string` does when a file gives one string.
 _SPLIT_IN_FILES: Final = (_SECRET, "log.sinks", "log.fields")
 # In each pair, the first setting must not exceed the second.
@@ -204,6 +208,7 @@ def is_default_file_edited() -> bool:
     merged = _MergedValues()
     with suppress(ConfigError):  # `merged` has the errors
         _add_files(merged, [str(DEFAULT_FILE)], None, os.environ)
+    merged.reject_unset_variables()
     return bool(merged.errors) or with_values(Settings(), merged.values.items()) != Settings()
 
 
@@ -254,6 +259,7 @@ def load_config(
     for key, (origin, value) in options.items():
         with merged.collect_errors(key):
             merged.add_argument(_read_option(key, origin, value))
+    missing_variables = merged.reject_unset_variables()
     if not merged.values.get(_SECRET) and (secret := _find_secret_in_environment()):
         with merged.collect_errors(_SECRET):
             merged.add(_read_option(_SECRET, _SECRET_FILE, secret))
@@ -276,7 +282,7 @@ def load_config(
             settings,
             {*merged.invalid_keys, *awaited_keys},
             merged.files,
-            is_about_variables=len(errors) == merged.missing_variables,
+            is_about_variables=len(errors) == missing_variables,
         )
     warnings = [*dict.fromkeys(merged.warnings)]
     return LoadedConfig(
@@ -319,7 +325,8 @@ class _MergedValues:
     """The validated values of all sources so far, by key.
 
     `where` has each key's error prefix, in the order in which the settings were last given. `errors`
-    has the problems so far, and `invalid_keys` their settings.
+    has the problems so far, and `invalid_keys` their settings. `unset_variables` has the errors that an
+    override may still cancel, by key and then as in `Expansion.errors_by_entry`.
     """
 
     def __init__(self) -> None:
@@ -329,7 +336,7 @@ class _MergedValues:
         self.warnings: list[str] = []
         self.errors: list[str] = []
         self.invalid_keys: set[str] = set()
-        self.missing_variables = 0  # how many of the errors are about an unset or empty variable
+        self.unset_variables: defaultdict[str, dict[str, list[str]]] = defaultdict(dict)
         self.files: list[str] = []
         self.has_unread_file = False
 
@@ -347,6 +354,14 @@ class _MergedValues:
         self.errors += problems
         self.invalid_keys.add(find_owning_key(key))
 
+    def reject_unset_variables(self) -> int:
+        """Record the errors of the variables whose values were not overridden. Return their number."""
+        earlier_errors = len(self.errors)
+        for key, by_entry in self.unset_variables.items():
+            if by_entry:
+                self.reject(key, [*dict.fromkeys(each for errors in by_entry.values() for each in errors)])
+        return len(self.errors) - earlier_errors
+
     def add_argument(self, given: _RawValue) -> None:
         """Add a value from the command line, where variables are not expanded. Raises ConfigError."""
         self.add(given)
@@ -356,16 +371,23 @@ class _MergedValues:
         for warning in find_unexpanded_in_option(key, given.value):
             self.warnings.append(f"{given.origin}: {abbreviate(key)}: {warning}")
 
-    def add(self, given: _RawValue) -> None:
+    def add(self, given: _RawValue, *, is_from_file: bool = False) -> None:
         """Validate a value, and let it override the earlier one. Raises ConfigError."""
         key = given.setting.key
         value = _validate(given)
         earlier = self.values.get(key)
         if key in self.origins and earlier == get_setting_value(Settings(), key):
             del self.origins[key]  # overriding a default is not worth a mention
-        is_repeated = key in self.origins and self.origins[key].sources[-1] == given.origin == "--set"
-        if is_repeated and isinstance(value, tuple) and value and not set(earlier or ()) <= set(value):
-            self.warnings.append(f"--set {key} is repeated, and only the last counts; give one list instead")
+        if key in self.origins and isinstance(value, tuple) and value and not {*(earlier or ())} <= {*value}:
+            replaced = self.origins[key].sources[-1]
+            warning = f"{key} is repeated, and only the last counts; give one list instead"
+            if replaced == given.origin == "--set":
+                self.warnings.append(f"--set {warning}")
+            elif is_from_file and key in _CUMULATIVE_LISTS:
+                self.warnings.append(f"{replaced} and {given.origin}: {warning}")
+        unset = self.unset_variables[key]
+        for entry in value if isinstance(value, Mapping) else [*unset]:
+            unset.pop(entry, None)
         self.values[key] = merge_value(earlier, value)
         self.where.pop(key, None)
         self.where[key] = given.where
@@ -738,16 +760,21 @@ def _add_file_values(
             expansion = Expansion(key, value, room, environment)
             room = expansion.room
             where = f"{origin}: {abbreviate(key)}"
-            if errors := [f"{where}: {each}" for each in dict.fromkeys(expansion.errors)]:
-                if not find_syntax_errors(key, value):
-                    merged.missing_variables += len(errors)
-                merged.reject(key, errors)
-                if not (isinstance(value, list) and expansion.value):
-                    continue  # but the other items of a list may have errors of their own
-            merged.warnings += [f"{where}: {each}" for each in (*expansion.problems, *expansion.warnings)]
-            given = _apply_expansion(given, expansion)
-            _check_length(given)
-            merged.add(_split_string(given))
+            unset = {
+                entry: [f"{where}: {each}" for each in errors]
+                for entry, errors in expansion.errors_by_entry.items()
+            }
+            if expansion.errors and (room < 0 or find_syntax_errors(key, value)):
+                merged.reject(key, [f"{where}: {each}" for each in dict.fromkeys(expansion.errors)])
+                unset = {}
+            # The rest of a list or table may have errors of its own, and the rest of a table may be used.
+            if not expansion.errors or (isinstance(value, list | Mapping) and expansion.value):
+                merged.warnings += [f"{where}: {each}" for each in (*expansion.problems, *expansion.warnings)]
+                with merged.collect_errors(key):
+                    given = _apply_expansion(given, expansion)
+                    _check_length(given)
+                    merged.add(_split_string(given), is_from_file=True)
+            merged.unset_variables[key] |= unset
 
 
 def _check_length(given: _RawValue) -> None:

@@ -117,10 +117,13 @@ def hide_secrets(secrets: Sequence[str]) -> None:
 class Expansion:
     """The result of expanding the TOML value of the setting `key`.
 
-    value: the expanded value. A list loses the items that became empty, or that have an error.
+    value: the expanded value. A list loses the items that became empty, and a list or table those that have
+    an error.
     names: the variables that were looked up.
     problems: a sentence for each reference that was left as it is, or that is empty without a default.
     errors: a sentence for each reference that makes the file invalid.
+    errors_by_entry: those of the value again, by the entry of its table. Any other value is the entry "", or
+    "run" if it is the short form of a health check.
     warnings: a sentence for each reference that was expanded, but possibly not as intended.
     secrets: the values that must not be shown, also in the form that they have in a URL.
     room: how many more characters the variables of this file may yield.
@@ -134,12 +137,15 @@ class Expansion:
         self.names: list[str] = []
         self.problems: list[str] = []
         self.errors: list[str] = []
+        self.errors_by_entry: dict[str, list[str]] = {}
         self.warnings: list[str] = []
         self.secrets: list[str] = []
         self.room = room
         if has_reference(key):
             self.errors.append("variables are expanded only in values, not in names")
         self.value = self._expand(value)
+        if self.errors and not isinstance(value, Mapping):
+            self.errors_by_entry["run" if key.startswith("checks.") else ""] = self.errors
 
     @property
     def has_secret(self) -> bool:
@@ -149,10 +155,15 @@ class Expansion:
     def _expand(self, value: object) -> object:
         is_url = _is_url(self._key)
         if isinstance(value, Mapping):
-            return {
-                name: self._expand_entry(item, is_url=_is_url(f"{self._key}.{name}"))
-                for name, item in value.items()
-            }
+            table = {}
+            for name, item in value.items():
+                earlier_errors = len(self.errors)
+                expanded = self._expand_entry(item, is_url=_is_url(f"{self._key}.{name}"))
+                if errors := self.errors[earlier_errors:]:
+                    self.errors_by_entry[name] = errors
+                else:
+                    table[name] = expanded
+            return table
         if not isinstance(value, list):
             return self._expand_item(value, is_url=is_url)
         items = [self._expand_item(item, is_url=is_url) for item in value]

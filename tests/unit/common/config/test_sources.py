@@ -353,3 +353,61 @@ def test_a_reload_keeps_the_address_of_a_server(monkeypatch: pytest.MonkeyPatch)
     source = ConfigSource([], ["http.listen=wg0:5101"], {}, ListenRule.find_addresses)
     ips.clear()
     assert source().http.listen == "10.0.0.7:5101"
+
+
+@pytest.mark.parametrize(
+    ("key", "first", "second"),
+    [
+        ("hooks.run", "/bin/a", "/bin/b"),
+        ("log.sinks", "file:/a", "file:/b"),
+        ("notify.urls", "https://a.test/t0ken", "https://b.test/"),
+    ],
+)
+def test_a_file_that_discards_hooks_sinks_or_receivers_gets_a_warning(key, first, second) -> None:
+    def warnings(items: list[str], *sets: str) -> list[str]:
+        write("a.toml", f'node.join = ["a:1"]\n{key} = ["{first}"]')
+        write("b.toml", f'node.join = ["b:1"]\n{key} = {items}')
+        return [*load_config(["a.toml", "b.toml"], sets).warnings]
+
+    assert warnings([second]) == [
+        f"a.toml and b.toml: {key} is repeated, and only the last counts; give one list instead"
+    ]
+    assert warnings([first, second]) == warnings([]) == warnings([first], f"{key}={second}") == []
+
+
+@pytest.mark.parametrize(
+    ("written", "override", "other"),
+    [
+        ('node.name = "${UNSET}"', 'node.name="a"', 'node.cluster="a"'),
+        ('node.state = "${UNSET:?choose}"', "node.state=3", 'node.name="a"'),
+        ('node.join = ["a:1", "${UNSET}"]', 'node.join=["b:1"]', 'node.name="a"'),
+        ('tags.zone = "${UNSET}"', 'tags.zone=""', 'tags.role="a"'),
+        ('log.fields = {a = "${UNSET}", b = "2"}', 'log.fields.a="1"', 'log.fields.b="1"'),
+        ('checks.web = "${UNSET}"', 'checks.web.run="exec:true"', "checks.web.every_s=5"),
+        (
+            'checks.web = {run = "${UNSET}", every_s = 9}',
+            'checks.web.run="exec:true"',
+            "checks.web.every_s=5",
+        ),
+    ],
+)
+def test_an_unset_variable_is_an_error_only_if_its_value_counts(
+    written, override, other, monkeypatch
+) -> None:
+    shared = write("a.toml", written)
+    with pytest.raises(ConfigError, match="UNSET is not set"):
+        load_settings(shared, [other])
+    with pytest.raises(ConfigError, match="UNSET is not set"):
+        load_settings([write("b.toml", override), shared])
+    by_option = load_settings(shared, [override])
+    assert load_settings([shared, "b.toml"]) == by_option
+    monkeypatch.setenv("UNSET", {"checks": "exec:false", "node.j": "c:1"}.get(written[:6], "1"))
+    assert load_settings(shared, [override]) == by_option
+
+
+def test_neither_a_malformed_variable_nor_a_missing_secret_is_excused(monkeypatch) -> None:
+    with pytest.raises(ConfigError, match="expected"):
+        load_settings(write("a.toml", 'node.name = "${UNSET"'), ["node.name=a"])
+    monkeypatch.setenv("GOSSIPD_SECRET_FILE", "other.secret")
+    with pytest.raises(ConfigError, match="UNSET is not set"):
+        load_settings(write("a.toml", 'tls.secret = "${UNSET}"'))
