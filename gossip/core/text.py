@@ -18,6 +18,11 @@ _INVISIBLE = (
 _RTL_WORD = r"[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc\U00010800-\U00010fff\U0001e800-\U0001efff]+"
 _RTL_RUN = rf"{_RTL_WORD}(?:[ ._-]{_RTL_WORD})*"
 _SURROGATE = r"[\ud800-\udfff]"  # Python's stand-ins for bytes that are not valid UTF-8
+# Characters that form a mention, a link or markup in some chat become their full-width look-alikes.
+_MARKUP = {ord(character): ord(character) + 0xFEE0 for character in "@#<>&*_~`|[]()\\!$"}
+_LINK = r"\.(?=[^\W\d])|:(?=//)"
+_INNER_UNDERSCORE = r"(?<=[^\W_])_(?=[^\W_])"  # not markup, so it is kept
+_CHAT_NAME_CHARS = 40  # of a name or tag
 MAX_CAUSE_CHARS = 400  # of the cause of a problem, on the host that has the problem
 # An absolute path, or the path of a URL. The host and the query stay, because either may be the cause.
 _PATH = r"""(?a)(?:^|[ "'(=]|://[\w.:-]+)((?:/[\w.~%@+-]+)+)"""
@@ -45,6 +50,19 @@ def printable(text: str, limit: int | None = None) -> str:
     head = text if limit is None else text[: limit + 1]
     escaped = head if head.isprintable() else "".join(map(_escape_character, head))
     return escaped if limit is None or len(escaped) <= limit else escaped[: limit - 3] + "..."
+
+
+def escape_for_chat(text: str, limit: int = 0) -> str:
+    """Return untrusted text with its markup, mention and link characters replaced by look-alikes.
+
+    The text is truncated at `limit` characters. Without a limit it is treated as a name and shortened in the
+    middle, because long names often differ only at the end.
+    """
+    cleaned = printable(escape_invisible(printable(text, limit or None)), limit or None)
+    if not limit and len(cleaned) > _CHAT_NAME_CHARS:
+        cleaned = f"{cleaned[: _CHAT_NAME_CHARS // 2]}\u2026{cleaned[1 - _CHAT_NAME_CHARS // 2 :]}"
+    parts = [part.translate(_MARKUP) for part in re.split(_INNER_UNDERSCORE, cleaned)]
+    return re.sub(_LINK, lambda found: "\u2024" if found[0] == "." else "\uff1a", "_".join(parts))
 
 
 def shorten_middle(text: str, limit: int) -> str:

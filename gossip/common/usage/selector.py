@@ -17,7 +17,7 @@ from typing import Final, NamedTuple, Protocol
 
 from gossip.common.util.slices import in_slices
 from gossip.common.util.typos import find_tag_typo
-from gossip.core.text import normalize_text, printable, split_key_value
+from gossip.core.text import escape_for_chat, normalize_text, printable, split_key_value
 
 
 class Host(Protocol):
@@ -177,7 +177,7 @@ def select_named[HostT: Host](hosts: Sequence[HostT], word: str, *, allow_parts:
 
     If there are none and `allow_parts` is set, return those whose name or address contains the word.
     """
-    matches = compile_pattern(word)
+    matches = compile_name_pattern(word)
     may_be_address = not word.strip("0123456789abcdef.:[]*?")
     found = [
         host
@@ -224,6 +224,18 @@ def compile_pattern(pattern: str) -> Callable[[str], object]:
     if not has_wildcard(pattern):
         return partial(eq, pattern)
     return re.compile(translate(pattern.replace("[", "[[]"))).match
+
+
+def is_spelling_of(name: str, word: str) -> bool:
+    """Return whether `word` is `name`, or is how an alert prints it: shortened, or with look-alikes."""
+    return word == name or (not word.isascii() and word == escape_for_chat(name))
+
+
+def compile_name_pattern(word: str) -> Callable[[str], object]:
+    """Like `compile_pattern`, but the test also accepts a name that an alert prints as `word`."""
+    if word.isascii() or has_wildcard(word):
+        return compile_pattern(word)
+    return partial(is_spelling_of, word=word)
 
 
 def _unite_subsets[HostT: Host](

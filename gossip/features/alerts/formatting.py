@@ -4,7 +4,6 @@ The sentences come from the same code as those of `status` and the web UI. Names
 members, so they are shortened and escaped: in a chat they must not become mentions, links or markup.
 """
 
-import re
 from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
@@ -15,21 +14,16 @@ from gossip.common.presentation.capacity import format_remaining_capacity
 from gossip.common.presentation.outage import HostProblem, Outage
 from gossip.common.presentation.problem_text import describe_problem
 from gossip.core.host import HostId, address_of
-from gossip.core.text import escape_invisible, format_count, printable
+from gossip.core.text import escape_for_chat, format_count
 from gossip.core.views.check_rules import list_unexcused_checks
 from gossip.core.views.models import MemberView, find_successor
 from gossip.core.wire.problem_names import parse_problem_name
 from gossip.features.alerts.incidents import Incident
 from gossip.features.alerts.scheduler import PendingAlert
 
-_NAME_CHARS_MAX: Final = 40  # of a name or tag
 _LISTED_MAX: Final = 100  # hosts in the JSON payload
 _RESERVED_BYTES: Final = 600  # for a reminder's prefix and sender, and the counts of omitted items
 _SUPPRESSED_NAMES_BYTES: Final = 170  # part of the reserved bytes
-# Characters that form a mention, a link or markup in some chat become their full-width look-alikes.
-_MARKUP: Final = {ord(character): ord(character) + 0xFEE0 for character in "@#<>&*_~`|[]()\\!$"}
-_LINK: Final = re.compile(r"\.(?=[^\W\d])|:(?=//)")
-_INNER_UNDERSCORE: Final = re.compile(r"(?<=[^\W_])_(?=[^\W_])")  # not markup, so it is kept
 
 
 class AlertMessage(NamedTuple):
@@ -46,19 +40,6 @@ class AlertContext(NamedTuple):
     wall: float
     tombstones: Sequence[MemberView] = ()  # dead and departed members
     history_of: outage.HistoryLookup = lambda _: ()
-
-
-def escape_for_chat(text: str, limit: int = 0) -> str:
-    """Return untrusted text with its markup, mention and link characters replaced by look-alikes.
-
-    The text is truncated at `limit` characters. Without a limit it is treated as a name and shortened in the
-    middle, because long names often differ only at the end.
-    """
-    cleaned = printable(escape_invisible(printable(text, limit or None)), limit or None)
-    if not limit and len(cleaned) > _NAME_CHARS_MAX:
-        cleaned = f"{cleaned[: _NAME_CHARS_MAX // 2]}\u2026{cleaned[1 - _NAME_CHARS_MAX // 2 :]}"
-    parts = [part.translate(_MARKUP) for part in _INNER_UNDERSCORE.split(cleaned)]
-    return _LINK.sub(lambda found: "\u2024" if found[0] == "." else "\uff1a", "_".join(parts))
 
 
 def compose_alert(alert: PendingAlert, context: AlertContext) -> AlertMessage:

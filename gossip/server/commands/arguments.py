@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from gossip.common.presentation.phrases import escape_text
+from gossip.common.usage.selector import is_spelling_of
 from gossip.common.util.slices import in_slices
 from gossip.common.util.typos import did_you_mean, find_similar
 from gossip.core.host import DisplacedHost, HostId, address_of, parse_host_id
@@ -56,7 +57,9 @@ def resolve_host(node: NodeApi, text: str, *, prefer_tombstone: bool = False) ->
     with_blacklisted = [*everyone[: len(members)], *(row.entry.address for row in rows if not row.displaced)]
     matches_by_criterion: dict[str, Sequence[HostId]] = {
         f"have port {port}": [one for one in with_blacklisted if str(one.port) == port],
-        f"are named {as_text.escape_input(text)}": names.get(text, []),
+        f"are named {as_text.escape_input(text)}": [
+            host for name in in_slices(names) if is_spelling_of(name, text) for host in names[name]
+        ],
         f"have the IP {as_text.escape_input(text)}": [one for one in everyone if one.host == text],
     }
     criterion, matches = next(

@@ -23,7 +23,7 @@ from gossip.common.presentation.health_words import (
 from gossip.common.presentation.member_text import format_history_entry
 from gossip.common.usage.selector import (
     Selector,
-    compile_pattern,
+    compile_name_pattern,
     is_about_hosts,
     parse_selector,
     select_containing,
@@ -61,7 +61,7 @@ def list_members(
     selector, conditions = _parse_member_selection(everyone, words, tags, checks)
     candidates = selector.select(everyone, allow_parts=True)
     if name:
-        matches = compile_pattern(normalize_text(name))
+        matches = compile_name_pattern(normalize_text(name))
         candidates = [view for view in in_slices(candidates) if matches(view.name or "")]
     typos = (find_filter_typo(each, "--tag ") for each in tags)
     if not candidates and (typo := next(filter(None, [find_quote_typo(name), *typos]), "")):

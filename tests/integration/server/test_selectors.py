@@ -15,6 +15,8 @@ from gossip import Refused
 from gossip.common.presentation.health_words import HEALTHY_WORDS, STATE_WORDS, STATES, find_health_words
 from gossip.common.presentation.member_text import Label, format_label
 from gossip.common.presentation.phrases import format_tombstone_counts
+from gossip.common.usage.selector import parse_selector
+from gossip.core.text import escape_for_chat
 from gossip.core.views.models import HistoryEntry
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.record import matches_tags
@@ -25,6 +27,7 @@ from gossip.ops.deploy.roll_plan import read_members
 from gossip.ops.follow.command import describe_idle_tags
 from gossip.ops.follow.templates import Template, TemplateError
 from gossip.server.commands import selection
+from gossip.server.commands.arguments import resolve_host
 from gossip.server.commands.line_completion import complete_line
 from gossip.server.commands.overview import build_overview
 from gossip.server.commands.registry import run_command
@@ -505,3 +508,17 @@ def test_an_unknown_word_that_empties_the_history_is_reported(options):
     assert warn("failed").endswith("did you mean dead?") and warn("down").endswith("did you mean dead?")
     assert warn("crashed").startswith("crashed is no member") and warn("disk dead").startswith("disk is no")
     assert warn("dead") == warn("left") == warn("restarted") == warn("web-2") == warn("web-2 refused") == ""
+
+
+@pytest.mark.parametrize(
+    "name", ["web.example.org", "_web@eu", "w*", "ip-10-120-130-140.eu-central-1.compute.internal"]
+)
+def test_a_name_copied_from_an_alert_selects_its_member(name):
+    hosts = [*HOSTS[:-1], replace(HOSTS[-1], name=name)]
+    node = build_node()
+    copied = escape_for_chat(name)
+    assert copied != name
+    with patch.object(node, "members", return_value=hosts):
+        assert list_names(node, f"members {copied}") == list_names(node, f"members --name {copied}") == name
+        assert resolve_host(node, copied) == hosts[-1].host_id
+    assert parse_selector([copied]).select(hosts) == hosts[-1:]  # as `roll` does

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from gossip.common.presentation import outage_text
-from gossip.features.alerts.formatting import escape_for_chat
+from gossip.core.text import escape_for_chat
 from gossip.server.problems.cluster_state import read_cluster_state
 from tests.support.alerts.simulated_cluster import AlertingCluster, SimulatedNode
 

@@ -4,10 +4,10 @@ import re
 
 import pytest
 
+from gossip.core.text import escape_for_chat
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.problem_names import UNCONFIRMED, name_problem
 from gossip.features.alerts.claims import incident_fingerprint
-from gossip.features.alerts.formatting import escape_for_chat
 from tests.support.alerts.simulated_cluster import AlertingCluster
 
 SHOP = name_problem("service_unhealthy", "shop")

@@ -11,9 +11,10 @@ from msgspec.structs import replace
 
 from gossip.common.presentation import member_text, outage
 from gossip.core.effects import Instant
+from gossip.core.text import escape_for_chat
 from gossip.core.views.models import HistoryEntry, MemberView
 from gossip.core.wire.health_tags import FailingCheck
-from gossip.features.alerts.formatting import AlertContext, compose_alert, escape_for_chat
+from gossip.features.alerts.formatting import AlertContext, compose_alert
 from gossip.features.alerts.incidents import Delivery, Incident
 from gossip.features.alerts.scheduler import PendingAlert
 

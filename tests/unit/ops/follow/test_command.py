@@ -13,7 +13,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from gossip.features.alerts.formatting import escape_for_chat
+from gossip.core.text import escape_for_chat
 from gossip.ops.follow import command as follow
 from gossip.ops.follow import exec_command as follow_command
 from gossip.ops.follow.command import FollowError
