@@ -18,8 +18,7 @@ from gossip.ops.deploy.member_list import add_node_arguments, fetch_cluster_view
 from gossip.ops.deploy.routes import choose_routes
 from gossip.ops.deploy.ssh import Destination
 
-_DOTTED_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]*\.[A-Za-z0-9._-]*")
-_BUILT_IN_GROUPS: Final = ("all", "ungrouped")  # a host of such a name would hide the group from patterns
+_BUILT_IN_GROUPS: Final = ("all", "ungrouped")
 
 
 def inventory(argv: Sequence[str]) -> int:
@@ -58,8 +57,12 @@ def build_inventory(members: Sequence[TemplateMember], routes: Mapping[str, Dest
     """
     groups: dict[str, Any] = {"all": {"hosts": []}}
     variables = {}
+    group_names = {*_BUILT_IN_GROUPS, *(_name_group(*tag) for each in members for tag in each.tags.items())}
     for member in members:
-        inventory_name = _choose_inventory_name(member)
+        inventory_name = member.name
+        # A host with the name of a group would hide that group from patterns.
+        if member.name not in member.aliases or member.name in group_names:
+            inventory_name = hostname_for_address(member.id)
         tags = {name: value for name, value in member.tags.items() if "{" not in name + value}
         user, host, port = routes[member.id]
         variables[inventory_name] = {
@@ -70,14 +73,10 @@ def build_inventory(members: Sequence[TemplateMember], routes: Mapping[str, Dest
             "gossipd_state": member.state,
             "gossipd_tags": tags,
         }
-        for group in ("all", *(re.sub(r"\W", "_", f"{name}_{value}") for name, value in tags.items())):
+        for group in ("all", *(_name_group(name, value) for name, value in tags.items())):
             groups.setdefault(group, {"hosts": []})["hosts"].append(inventory_name)
     return {**groups, "_meta": {"hostvars": variables}}
 
 
-def _choose_inventory_name(member: TemplateMember) -> str:
-    """Return the member's name if it is a unique host name with no special meaning, else one by address."""
-    is_host_name = member.name.lower() == member.hostname or _DOTTED_NAME.fullmatch(member.name)
-    if is_host_name and member.name in member.aliases and member.name not in _BUILT_IN_GROUPS:
-        return member.name
-    return hostname_for_address(member.id)
+def _name_group(tag: str, value: str) -> str:
+    return re.sub(r"\W", "_", f"{tag}_{value}")

@@ -28,7 +28,8 @@ from gossip.ops.deploy.fleet import Fleet
 from gossip.ops.deploy.member_list import is_listed_node
 from gossip.ops.deploy.ssh import Destination, destination_args
 
-_UNCONFIGURED_HOST: Final = "gossipd-no-machine"  # matches only the defaults of an ssh config
+# Gets only the defaults of an ssh config. A name with a letter or hyphen would match patterns such as `*-*`.
+_UNCONFIGURED_HOST: Final = "+" * 40
 _SAFE_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")  # as an ssh argument
 _CONFIG_FILE: Final = re.compile(r"Reading configuration data (.+)")  # in the output of `ssh -v`
 _CONDITION: Final = re.compile(r"(?im)^[ \t]*(host|match)[ \t=]+([^#\n]*)")

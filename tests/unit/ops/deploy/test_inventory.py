@@ -87,6 +87,12 @@ def test_inventory_uses_member_names_where_possible() -> None:
     ]
 
 
+def test_a_name_with_an_underscore_is_kept_unless_it_would_hide_a_group() -> None:
+    found = members("web_2", "role_web", role="web")
+    listed = build_inventory(found, {each.id: Destination("", each.host, "") for each in found})
+    assert listed["role_web"]["hosts"] == ["web_2", "node-10-0-0-2-5001"]
+
+
 def test_tags_cannot_inject_code_into_ansible() -> None:
     (liar,) = members("evil", ansible_ssh_common_args="-oProxyCommand=x", note="{{ lookup('pipe', 'x') }}")
     listed = build_inventory([liar], {liar.id: Destination("ada", "evil", "")})
@@ -151,6 +157,12 @@ def test_an_alias_must_resolve_to_the_member(
     inside = Mock(request=lambda resolve: {"addresses": {name: ["10.0.0.2"] for name in resolve}})
     monkeypatch.setattr(Fleet, "connect", lambda *_: inside)
     assert routes_for(view_of("first", "web-2"), "ada@lb:2222") == ["ada@lb:2222", route]
+
+
+@pytest.mark.parametrize(("pattern", "name"), [("*-*", "a-2"), ("g*", "gw"), ("*_*", "a_2"), ("*.*", "a.b")])
+def test_a_broad_pattern_counts_as_settings_for_a_name(pattern: str, name: str, ssh_config: Path) -> None:
+    ssh_config.write_text(f"Host {pattern}\n HostName 10.0.0.2\n User deploy")
+    assert routes_for(view_of("first", name), "") == ["10.0.0.1", name]
 
 
 def test_ssh_runs_only_for_the_members_that_its_config_names(ssh_config, monkeypatch):
