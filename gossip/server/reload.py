@@ -37,6 +37,7 @@ from gossip.server.requirements import find_program_faults, find_runtime_faults
 from gossip.server.restart_rules import find_applicable, is_applied_by_command
 
 type SettingsListener = Callable[[Settings], object]
+_SET_SOURCE = "`set`"
 
 
 class ConfigReloader:
@@ -57,6 +58,7 @@ class ConfigReloader:
         self.list_overrides = list_overrides
         self.live = LiveSettings(settings)  # shared with components that only read the settings
         self.reload_error = ""
+        self._configured = settings  # as last loaded, without the changes of `set`
         self._waiting: Sequence[SettingDifference] = ()
         self._warnings: tuple[str, ...] | None = None  # None until they are asked for after a change
         self._reread = reread or (lambda: settings)
@@ -137,7 +139,9 @@ class ConfigReloader:
             known = {*_list_warnings(self.current)}
             result = _apply(self._set_participants, lambda: self._plan(wanted))
         if result.changed:
-            self._sources[key] = "`set`"
+            self._sources[key] = _SET_SOURCE
+        is_temporary = get_setting_value(self.current, key) != get_setting_value(self._configured, key)
+        result = replace(result, is_temporary=is_temporary)
         return self._warn(result, [each for each in _list_warnings(wanted) if each not in known])
 
     def _explain_refusal(self, key: str) -> str:
@@ -173,12 +177,19 @@ class ConfigReloader:
             self._log.emit(ReloadRefused(result.problem))
             return result
         self._waiting = result.needs_restart
+        self._configured = self.current
+        undone = [
+            f"the reload undid `set {key} {format_setting(previous)}`; to keep it, write it to the settings"
+            for key, previous, _ in result.changed
+            if self.describe_source(key) == _SET_SOURCE
+        ]
         changed = tuple(each.setting for each in result.changed)
         needs_restart = tuple(each.setting for each in result.needs_restart)
         unchanged = {key: self.describe_source(key) for key in needs_restart}
         self._sources = {} if loaded is None else _list_sources(loaded) | unchanged
         self._log.emit(SettingsReloaded(changed, needs_restart))
-        return self._warn(result, [*self._source_warnings, *_list_warnings(wanted, is_typed=self.is_typed)])
+        warnings = [*undone, *self._source_warnings, *_list_warnings(wanted, is_typed=self.is_typed)]
+        return self._warn(result, warnings)
 
     def check_files(self, environment: Mapping[str, str] | None = None) -> FilesVerdict:
         """Judge the settings files as they are now, without applying or logging anything. May block.

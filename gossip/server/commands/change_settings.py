@@ -31,6 +31,7 @@ from gossip.server.commands.registry import (
     command,
 )
 
+_UNTIL_RELOAD = "this change lasts until the next reload or restart; to keep it, write it to the settings"
 _HOW_TO_ADD = {
     "tags": "no such tag; set tags.role db adds one",
     "checks": "no such health check; set checks.web http://127.0.0.1:8080/ adds one",
@@ -64,6 +65,8 @@ def _set(node: NodeApi, args: list[str], *, changed: bool = False, json: bool = 
     result = _settings_change_result(change, json) or CommandResult(
         (f"{escape_text(key)} is already {escape_input(value)}",)
     )
+    if change.is_temporary:
+        result = replace(result, warning=_UNTIL_RELOAD)
     return result if json else _add_warnings(result, change)
 
 

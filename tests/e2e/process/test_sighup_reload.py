@@ -170,7 +170,9 @@ def test_set_and_reload_in_a_shell(spawn: Spawn, file: Path) -> None:
     assert node.ask("set log.level error") == ["log.level: info -> error"]
     node.ask("state 7")
     file.write_text(dialled(2))
-    assert node.ask("reload") == ["streams.dialled: 4 -> 2", "log.level: error -> info"]
+    reloaded = node.ask("reload")
+    assert reloaded[:2] == ["streams.dialled: 4 -> 2", "log.level: error -> info"]
+    assert [line.split("`")[1] for line in reloaded[2:]] == ["set streams.dialled 4", "set log.level error"]
     node.ask("state 8")
     node.wait_event("own_state_set", state=8)
     assert not node.events("own_state_set", state=7)

@@ -172,7 +172,7 @@ def test_tags_are_listed_changed_and_removed(fake_node: FakeNodeApi) -> None:
     assert run_command(fake_node, "set --changed").lines[1].split() == ["tags.zone", "eu", '""', "`set`"]
     refused = run_command(fake_node, f"set tags.note {'x' * 600}")
     assert not refused.ok and refused.lines[0].endswith("expected at most 512 bytes for all tags, not 613")
-    assert run_command(fake_node, "reload").lines == ('tags.zone: eu -> ""',)
+    assert run_command(fake_node, "reload").lines[0] == 'tags.zone: eu -> ""'
     assert fake_node.applied_settings[-1].tags == {}
 
 
@@ -323,3 +323,21 @@ def test_set_escapes_the_names_that_users_choose(fake_node: FakeNodeApi) -> None
     for words in ([key, "b"], [key, "b"], [key], ["--changed"]):
         output = "".join(run_command(fake_node, ["set", *words]).lines)
         assert output.isprintable() and "tags.a" in output
+
+
+def test_set_says_how_long_a_value_lasts_unless_the_settings_have_it(fake_node: FakeNodeApi) -> None:
+    for line in ("set gossip.interval_s 9", "set gossip.interval_s 9 --json", "set log.fields.env test"):
+        assert "until the next reload or restart" in run_command(fake_node, line).warning
+    assert not run_command(fake_node, "set gossip.interval_s 3").warning
+    assert not run_command(fake_node, "set gossip.interval_s").warning
+
+
+def test_a_reload_names_only_the_values_of_set_that_it_undoes(fake_node: FakeNodeApi) -> None:
+    edited = with_values(Settings(), [("gossip.interval_s", 9.0), ("streams.dialled", 5)])
+    stub_reloads(fake_node, edited, Settings())
+    for line in ("gossip.interval_s 9", "gossip.allow 10.0.0.0/28", "notify.urls https://chat.test/t0ken"):
+        assert run_command(fake_node, f"set {line}").ok
+    allow, urls = fake_node.config.reload().warnings
+    assert "undid `set gossip.allow" in allow and "10.0.0.0/28" in allow
+    assert "undid `set notify.urls" in urls and "t0ken" not in urls
+    assert not fake_node.config.reload().warnings
