@@ -14,8 +14,9 @@ from gossip.common.config.receivers import parse_receiver
 from gossip.common.usage.arguments import CommandLineParser, print_warnings
 from gossip.common.util.terminal import print_lines, print_lines_to
 from gossip.core.redaction import redact_to_hosts
+from gossip.core.text import escape_for_chat
 from gossip.features.alerts.delivery import NotDelivered, send_alert
-from gossip.features.alerts.formatting import AlertMessage, escape_for_chat
+from gossip.features.alerts.formatting import AlertMessage
 from gossip.ops.settings_sources import PlannedLoader, SettingsSources
 
 _EXAMPLE = "--set notify.urls=https://ntfy.sh/TOPIC, or add it to the settings file and give --config FILE"

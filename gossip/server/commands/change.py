@@ -59,6 +59,13 @@ def _change_result(
     return CommandResult((*lines,), ok=ok, unsaved=unsaved, hint=hint)
 
 
+def _describe_lifetime(node: NodeApi) -> str:
+    """Return a note for a change that only the snapshot would keep, or "" if this node has a snapshot."""
+    if node.config.current.node.data_dir:
+        return ""
+    return "this change lasts until the next restart; to keep such changes, give the node a node.data_dir"
+
+
 def _require_other_node(node: NodeApi, address: Address, verb: str) -> Address:
     """Return `address`, or raise CommandError if it is the local node's. `verb` names the refused action."""
     if address == node.status().own.address:
@@ -155,10 +162,8 @@ def _state(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResu
 def _tags(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
     """Run `tags`: apply any `KEY=VALUE` changes, then show the local tags and warn of likely mistakes."""
     tags = next(view.tags for view in node.members() if view.is_own)
+    changes = dict(parse_tag_argument(text, "expected KEY=VALUE, or KEY= to remove a tag") for text in args)
     if args:
-        changes = dict(
-            parse_tag_argument(text, "expected KEY=VALUE, or KEY= to remove a tag") for text in args
-        )
         try:
             tags = node.set_tags(changes)
         except ValueError as error:
@@ -168,8 +173,10 @@ def _tags(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResul
     fields: as_json.JsonObject = {"tags": dict(tags), **({"warnings": warnings} if warnings else {})}
     result = _change_result(json, text_line, fields, unsaved=node.save() if args else "")
     warning_lines = [f"warning: {each}" for each in warnings if not json]
-    drain_warning = _describe_hidden_drain(node) if args else ""
-    return replace(result, lines=(*result.lines, *warning_lines), warning=drain_warning)
+    notes = [_describe_hidden_drain(node)] if args else []
+    if any(node.config.current.tags.get(name, "") != value for name, value in changes.items()):
+        notes.append(_describe_lifetime(node))
+    return replace(result, lines=(*result.lines, *warning_lines), warning="; ".join(filter(None, notes)))
 
 
 def _describe_hidden_drain(node: NodeApi) -> str:
@@ -284,9 +291,8 @@ def _block(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResu
     address = _require_other_node(node, resolve_node(node, args[0]), "block")
     is_new = node.block(address)
     fields = {"address": str(address), "is_blocked": True, "is_changed": is_new}
-    return _change_result(
-        json, f"{address} is {'' if is_new else 'already '}blocked", fields, unsaved=node.save()
-    )
+    text = f"{address} is {'' if is_new else 'already '}blocked"
+    return replace(_change_result(json, text, fields, unsaved=node.save()), warning=_describe_lifetime(node))
 
 
 @_block_command(

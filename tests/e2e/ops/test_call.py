@@ -100,7 +100,7 @@ def test_call_runs_commands_on_a_running_node(spawn: Spawn, tmp_path: Path) -> N
     assert _call(tmp_path, "unblock", unreachable, *at) == (0, f"{unreachable} is off the blacklist\n", "")
     empty = _call(tmp_path, "set", "adversary.victim", "", *at)  # such as a script's variable without a value
     assert (empty[0], empty[1], "expected ip:port" in empty[2]) == (2, "", True)
-    assert _call(tmp_path, "tags", "rack=a  b", *at) == (0, "rack='a  b'\n", "")
+    assert _call(tmp_path, "tags", "rack=a  b", *at)[:2] == (0, "rack='a  b'\n")
     text = ("event", "note", "disk --full", "--tag", "rack=a  b")
     assert _call(tmp_path, *text, *at) == (0, "sent note to members with rack=a  b\n", "")
     status, out, err = _call(tmp_path, "members", "--staet", "7", *at)
@@ -180,7 +180,8 @@ def test_every_command_works_directly_and_its_help_says_how_to_select_a_node(nam
 
 def test_a_node_is_changed_and_stopped_without_call(spawn, tmp_path):
     node = _ready(spawn(HeadlessNode, free_ports(1)[0], "--name", "leaver"))
-    assert _ended(tmp_path, "tags", "a=b | c", "--socket", "leaver") == (0, "a='b | c'\n", "")
+    status, out, err = _ended(tmp_path, "tags", "a=b | c", "--socket", "leaver")
+    assert (status, out) == (0, "a='b | c'\n") and "until the next restart" in err
     assert _ended(tmp_path, "--socket=leaver", "reload")[0] == 0
     for where in ("leaver", node.address, str(node.port)):
         ended = launch.run([*GOSSIPD, "call", where], "state 7\n", env=environment(tmp_path))

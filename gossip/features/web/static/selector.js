@@ -41,9 +41,10 @@ const identify = (host) => [host.name, ...host.address.match(/^\[?([^/\]]*)\]?:(
 /** Return the hosts whose name, address, IP or port matches `word`, or else those that contain it. */
 function selectNamed(hosts, word) {
   const matches = compilePattern(word);
+  const matchesAlert = compilePattern(word.replace("\u2026", "*").normalize("NFKC")); // alerts shorten names, and use look-alikes
   const exact = hosts.filter((host) => {
     const [name, address, ip, port] = identify(host);
-    return [name, address, ip].some(matches) || port === word;
+    return [name, address, ip].some(matches) || matchesAlert(name) || port === word;
   });
   if (exact.length || isState(word)) return exact;
   return hosts.filter(({ name, address }) => name.toLowerCase().includes(word) || (/[.:]/.test(word) && address.includes(word)));

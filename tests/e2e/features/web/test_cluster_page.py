@@ -280,6 +280,13 @@ def test_the_filter_selects_as_the_commands_do_and_still_searches_the_text(page:
         assert sorted(page.locator("tbody tr[id] th").all_text_contents()) == names.split(), words
 
 
+@pytest.mark.parametrize("page", [_EXAMPLE_HOSTS], indirect=True)
+def test_the_filter_finds_a_name_as_an_alert_prints_it(page: Page) -> None:
+    for copied in ("w\u2026-2", "web\uff0d2"):  # shortened, and with a look-alike
+        page.fill("#filter", copied)
+        assert page.locator("tbody tr[id] th").all_text_contents() == ["web-2"]
+
+
 @pytest.mark.parametrize("page", [_WITH_NOTES], indirect=True)
 def test_only_words_that_select_nobody_are_searched_for_in_the_reasons(page: Page) -> None:
     searches = {

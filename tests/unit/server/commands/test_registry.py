@@ -4,6 +4,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from gossip.common.config.loader import with_values
 from gossip.common.usage import command_names
 from gossip.core.events import MemberAdded
 from gossip.core.wire.address import Address
@@ -101,6 +102,7 @@ def fake_node() -> FakeNodeApi:
 )
 def test_command_output(fake_node: FakeNodeApi, line: str, lines: tuple[str, ...]) -> None:
     fake_node.config.change(f"hooks.accept_from={OWN.host}")  # or `event` would add a warning
+    fake_node.config.live.current = with_values(fake_node.config.current, [("node.data_dir", "data")])
     assert run_command(fake_node, line) == CommandResult(lines)
 
 
