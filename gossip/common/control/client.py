@@ -221,7 +221,7 @@ class ControlClient:
         self._pending[request_id] = pending
         try:
             self.send(**request, id=request_id, **({"live": True} if on_partial is not None else {}))
-        except Exception:  # nothing was sent, so the next response belongs to another request
+        except InvalidRequestError, TypeError, ValueError:  # the next response is for another request
             self._pending.pop(request_id, None)
             raise
         if self.disconnected.is_set():

@@ -10,10 +10,10 @@ from gevent.lock import Semaphore
 from msgspec import UNSET
 
 from gossip.core.settings import LiveSettings
+from gossip.core.wire.address import Address
 from gossip.server.api import JoinState, NodeApi
 from gossip.server.commands.overview import build_overview
 from gossip.server.control import protocol
-from gossip.server.problems.own_problems import explain_unreached
 
 _HEAD = b'{"is":"picture","id":%d'  # the start of an encoded `OverviewMessage`; only this differs by client
 
@@ -63,8 +63,15 @@ class SharedOverview:
                     allow,
                     has_joined=join_state is JoinState.JOINED,
                     is_joining=join_state is JoinState.TRYING,
-                    unreached=explain_unreached(self._node.status().own.address) if is_unreached else UNSET,
+                    unreached=_explain_unreached(self._node.status().own.address) if is_unreached else UNSET,
                 )
                 self._tail = protocol.encode_message(message).removeprefix(_HEAD % 0)
                 self._latest_build = self._builds_begun
             return _HEAD % request_id, self._tail
+
+
+def _explain_unreached(own: Address) -> str:
+    """Return why a node in `JoinState.UNREACHED` has not joined, and the remedy."""
+    if own.is_loopback:
+        return "other hosts cannot connect to a loopback address; listen on another one"
+    return f"no member on another host has connected to it; open TCP port {own.port} in this host's firewall"

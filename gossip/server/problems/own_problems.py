@@ -141,13 +141,6 @@ def describe_no_inbound(own: Address, tls_error: str = "") -> Problem:
     return Problem("no_inbound", "critical", str(own), _NO_INBOUND, detail, remedy)
 
 
-def explain_unreached(own: Address) -> str:
-    """Return why a node in `JoinState.UNREACHED` has not joined, and the remedy."""
-    if own.is_loopback:
-        return "other hosts cannot connect to a loopback address; listen on another one"
-    return f"no member on another host has connected to it; open TCP port {own.port} in this host's firewall"
-
-
 def describe_skewed_clock(own: Address, ahead_s: float) -> Problem:
     """Describe a clock that is so far off that peers reject the node."""
     remedy = f"set the clock {SET_CLOCK}"
