@@ -4,7 +4,7 @@ import { Feed, SILENT_S } from "./feed.js";
 import { renderHistoryLine, renderHistory } from "./history.js";
 import { renderServices } from "./services.js";
 import { addressOf, isFilteredOut, renderRows, refresh, updateRow, updateColumns, view } from "./table.js";
-import { count, duration, byId, formatClock, joinWithAnd, linkTo, linkToPage, makeElement, renderRemedy, typeset, setText, setUnbrokenText } from "./format.js";
+import { count, duration, byId, formatClock, joinWithAnd, linkTo, linkToPage, makeElement, renderRemedy, typeset, setText, setUnbrokenText, splitFragment, token } from "./format.js";
 
 const TICK_MS = 1000;
 const FIRST_MESSAGE_MS = 5000;
@@ -212,7 +212,7 @@ function formatQuery(filterText) {
 /** Return the host that a URL's fragment names, or "" if the fragment is malformed. */
 function parseHash(hash) {
   try {
-    return decodeURIComponent(hash.slice(1));
+    return decodeURIComponent(splitFragment(hash)[1]);
   } catch {
     return "";
   }
@@ -241,7 +241,7 @@ function changeSettings(what) {
 /** Expand a host, or none for "". A filter that hides the host is cleared, and the Back button restores it. */
 function expandHost(address) {
   const query = isFilteredOut(all(), address) ? formatQuery("") : location.search;
-  history.pushState(null, "", location.pathname + query + (address && linkTo(address)));
+  history.pushState(null, "", location.pathname + query + (address || token ? linkTo(address) : ""));
   followUrl();
 }
 

@@ -1,16 +1,13 @@
 // The demo's additions to the cluster page: buttons that inject faults, and the resulting alerts.
-import { byId, formatClock, linkToPage, makeElement, setText } from "./format.js";
+import { sendAction } from "./demo_action.js";
+import { byId, formatClock, linkToPage, makeElement, setText, token } from "./format.js";
 
 const POLL_MS = 1000;
 const BUTTONS_MAX = 12; // per row; the shell can reach the other nodes
-// Clicking a host replaces the token in the URL fragment with the host's address, so store the token.
-const fragment = location.hash.slice(1);
-if (/^[\w-]+$/.test(fragment)) sessionStorage.setItem("token", fragment);
-const token = sessionStorage.getItem("token");
 
 const ROWS = [
   { title: "Kill", undo: "revive", things: "nodes", isOn: ({ runs }) => !runs, act: ({ name, runs }) => [runs ? "kill" : "revive", { node: name }] },
-  { title: "Partition", undo: "heal", kind: "rack ", things: "racks", isOn: ({ cut }) => cut, act: ({ name, cut }) => ["cut", { rack: name, on: cut ? "no" : "yes" }] },
+  { title: "Partition", undo: "heal", things: "parts", isOn: ({ cut }) => cut, act: ({ scope, cut }) => ["cut", { ...scope, on: cut ? "no" : "yes" }] },
   { title: "Fail a check on", undo: "repair", things: "nodes", isOn: ({ fails, runs }) => fails && runs, act: ({ name, fails }) => ["fail", { node: name, on: fails ? "no" : "yes" }] },
 ];
 
@@ -18,25 +15,23 @@ let stage = null;
 let refusedIn = ""; // the result of `describeFaults` when an action last failed
 const buttons = new Map(); // by row and name
 
-async function request(path, options) {
-  const response = await fetch(`page/${path}`, options).catch(() => null);
-  return response ?? { ok: false, text: () => "The demo is not responding. Check that it is still running." };
+const describeFaults = () => JSON.stringify([stage.nodes, stage.parts]);
+
+function showRefusal(text) {
+  refusedIn = describeFaults();
+  setText(byId("trouble"), text);
 }
 
-const describeFaults = () => JSON.stringify([stage.nodes, stage.racks]);
-
 async function act([name, parameters]) {
-  const response = await request(`do/${name}?${new URLSearchParams(parameters)}`, { method: "POST", headers: { Authorization: `Bearer ${token}` } });
-  const refusal = response.ok ? "" : await response.text();
+  const refusal = await sendAction(name, parameters, showRefusal);
   await refresh();
-  refusedIn = describeFaults();
-  setText(byId("trouble"), refusal);
+  if (refusal) showRefusal(refusal); // again, if its cause was a change that this page had not seen yet
 }
 
 function buttonOf(row, { name }) {
   const key = `${row.title} ${name}`;
   if (!buttons.has(key)) {
-    const made = makeElement("button", { type: "button" });
+    const made = makeElement("button", { type: "button", "data-widest": `${row.undo} ${name}` });
     made.onclick = ({ detail: clicks }) => {
       if (clicks < 2) act(row.act(stage[row.things].find((each) => each.name === name))); // a double click would undo itself
     };
@@ -53,7 +48,7 @@ function show() {
     const made = things.map((thing) => {
       const button = buttonOf(row, thing);
       const isOn = row.isOn(thing);
-      const name = `${row.kind ?? ""}${thing.name}`;
+      const { name } = thing;
       setText(button, isOn ? `${row.undo} ${name}` : name);
       button.setAttribute("aria-label", `${isOn ? row.undo : row.title} ${name}`);
       button.classList.toggle("done", isOn);
@@ -69,8 +64,10 @@ function show() {
 }
 
 async function fetchStage() {
-  const response = await request("stage");
-  if (response.ok) stage = await response.json();
+  const fetched = await fetch("page/stage").then((response) => response.json()).catch(() => null);
+  if (!fetched) return;
+  const racks = fetched.racks.map(({ name, cut }) => ({ name: `rack ${name}`, cut, scope: { rack: name } }));
+  stage = { ...fetched, parts: [...racks, { name: "the network", cut: fetched.far.length > 0 }] }; // the last is the ring's button
 }
 
 async function refresh() {
@@ -78,23 +75,27 @@ async function refresh() {
   show();
 }
 
+/** Refresh regularly, but one request at a time: a frozen demo would use up the browser's connections. */
+const poll = () => setTimeout(() => refresh().then(poll), POLL_MS);
+
+/** Add the panel above the headline, whose height changes with every fault and would move the buttons. */
 function build() {
   const links = [[`${linkToPage("ring")}#${token}`, "Ring view: gossip and attacks"], ["?lesson", "Lesson: how gossip works"]];
   const acts = makeElement("dl", { class: "acts" }, ...ROWS.flatMap(({ title }) => [makeElement("dt", {}, title), makeElement("dd")]));
   const chat = makeElement("section", { "aria-label": "Alerts" }, makeElement("h2", {}, "Alerts your team would receive"),
     makeElement("p", { id: "silence", class: "soft" }, "No alerts yet. Each outage sends one alert, about 10 seconds after a kill or partition and about 5 seconds after a health check fails."),
     makeElement("ol", { id: "messages", tabindex: 0, "aria-live": "polite" }));
-  document.querySelector("header").after(makeElement("section", { id: "demo", "aria-label": "Break something" },
-    makeElement("div", {}, makeElement("h2", {}, "Break something ", makeElement("small", {}, "peers detect a lost host in about 6 seconds")), acts, makeElement("p", { id: "trouble", role: "alert" })), chat,
-    makeElement("nav", {}, ...links.map(([to, text]) => makeElement("a", { href: to }, text)))));
+  byId("place").after(makeElement("section", { id: "demo", "aria-label": "Break something" },
+    makeElement("div", {}, makeElement("h2", {}, "Break something ", makeElement("small", {}, "peers detect a lost host in about 6 seconds")), acts,
+      makeElement("nav", {}, ...links.map(([to, text]) => makeElement("a", { href: to }, text))), makeElement("p", { id: "trouble", role: "alert" })), chat));
   ring.remove();
 }
 
 const ring = document.querySelector("#place a");
-ring.hash = token ?? "";
+ring.hash = token;
 await fetchStage();
 if (token && stage?.nodes.length) {
   build();
   show();
-  setInterval(refresh, POLL_MS);
+  poll();
 }

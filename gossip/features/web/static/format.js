@@ -9,7 +9,11 @@ export const byId = (id) => document.getElementById(id);
 export const formatNumber = (value) => value.toLocaleString("en");
 export const count = (value, unit) => `${formatNumber(value)} ${unit}${value === 1 ? "" : "s"}`;
 export const joinWithAnd = (words) => (words.length < 2 ? words.join() : `${words.slice(0, -1).join(", ")} and ${words.at(-1)}`);
-export const linkTo = (hostId) => `#${encodeURI(hostId)}`;
+
+// A URL's fragment has a demo's token, the expanded host, or both as in `#TOKEN@10.0.0.1:5001`.
+export const splitFragment = (hash) => hash.match(/^#?(?:([\w-]+)(?:@|$))?(.*)/).slice(1);
+export const token = splitFragment(location.hash)[0] ?? "";
+export const linkTo = (hostId) => `#${[token, encodeURI(hostId)].filter(Boolean).join("@")}`;
 /** Return the link to the page "ring" or "machines", with the settings of the table that are in the current URL. */
 export const linkToPage = (page) => [`?${page}`, ...location.search.slice(1).split("&").filter((part) => part.includes("="))].join("&");
 export const formatClock = (at) => new Date(at * 1000).toISOString().slice(11, 16);
@@ -59,12 +63,13 @@ export function makeElement(tag, attributes = {}, ...children) {
 
 /**
  * Replace an element's children, and keep the keyboard's focus. If the focused element is not among the new ones, the
- * focus goes to the one with the same `data-key`, or else to a link with the same target.
+ * focus goes to the one with the same `data-key`, or else to a link with the same target. `makeChildren` is called only
+ * after the focus has been noted, because moving an existing element into a new parent already drops the focus.
  */
-export function replaceKeepingFocus(element, children) {
+export function replaceKeepingFocus(element, makeChildren) {
   const focused = document.activeElement;
   const hadFocus = element.contains(focused);
-  element.replaceChildren(...children);
+  element.replaceChildren(...makeChildren());
   if (!hadFocus) return;
   const findSame = (name) => [...element.querySelectorAll(`[${name}]`)].find((each) => each.getAttribute(name) === focused.getAttribute(name));
   (focused.isConnected ? focused : findSame("data-key") ?? findSame("href"))?.focus({ preventScroll: true });

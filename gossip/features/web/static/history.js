@@ -2,12 +2,12 @@
 import { DAY, byId, count, formatClock, linkTo, makeElement, replaceKeepingFocus, typeset } from "./format.js";
 
 /**
- * Return the list item for a history line. `isKnown` makes the name a link, `confirmations` is the number of peers
- * that agree, and `hasName` is false in a host's own details.
+ * Return the list item for a history line. `isKnown` makes the name a link, and `confirmations` is the number of peers
+ * that agree. `hasName` is false in a host's own details, where only a line about several hosts keeps its subject.
  */
-export function renderHistoryLine({ number, at, who, what, what_each: whatEach = what, about }, isKnown, confirmations = 0, hasName = true) {
+export function renderHistoryLine({ number, at, who, what, about }, isKnown, confirmations = 0, hasName = true) {
   const name = isKnown && about.length === 1 ? makeElement("a", { href: linkTo(about[0]), "data-key": number }, who) : who;
-  const text = hasName ? [name, ` ${typeset(what)}`] : [typeset(whatEach)];
+  const text = hasName || about.length > 1 ? [name, ` ${typeset(what)}`] : [typeset(what)];
   if (confirmations) text.push(" ", makeElement("small", {}, `confirmed by ${count(confirmations, "peer")}`));
   return makeElement("li", {}, makeElement("time", { datetime: new Date(at * 1000).toISOString() }, formatClock(at)), makeElement("span", {}, ...text));
 }
@@ -21,5 +21,5 @@ export function renderHistory(lines, hosts, confirmationsOf, now) {
     const isOlder = dayOf(line.at) < dayOf(recent[index - 1]?.at ?? now);
     return [...(isOlder ? [makeElement("li", { class: "day soft" }, "Yesterday")] : []), renderHistoryLine(line, hosts.has(line.about[0]), confirmationsOf(line))];
   });
-  replaceKeepingFocus(byId("news"), items);
+  replaceKeepingFocus(byId("news"), () => items);
 }

@@ -19,7 +19,7 @@ let step;
 
 /** Start the step that the URL fragment names. */
 function begin() {
-  const index = clamp(1, Number(location.hash.slice(1)) || 1, STEPS.length) - 1;
+  const index = clamp(1, parseInt(location.hash.slice(1)) || 1, STEPS.length) - 1;
   step = STEPS[index];
   document.body.dataset.step = index + 1;
   stage.begin();

@@ -9,6 +9,7 @@ const UNNAMED_CHECK = "(other)";
 
 const isState = (word) => STATE_WORDS.includes(word);
 const hasHealth = (host, word) => host.health_words.some((each) => each.toLowerCase() === word);
+const hasTag = ({ tags }, word) => Object.entries(tags).some((tag) => tag.join("=").toLowerCase() === word);
 const hasInTag = (host, word) => Object.values(host.tags).some((value) => value.toLowerCase().includes(word));
 const searchText = ({ name, address, note, tags }) => [name, address, note, ...Object.entries(tags).map((tag) => tag.join("="))].join(" ").toLowerCase();
 
@@ -24,7 +25,7 @@ function compilePattern(pattern) {
 /** Return the group of a word about a tag, and the hosts that it selects. The words of a group are alternatives. */
 function selectTagged(hosts, word) {
   const [, key, operator, value] = word.match(/^([^=]*?)(!=|==|=)(.*)$/);
-  const literal = hosts.filter(({ tags }) => Object.entries(tags).some((tag) => tag.join("=").toLowerCase() === word));
+  const literal = hosts.filter((host) => hasTag(host, word));
   if (literal.length) return [`${key}=`, literal];
   const matches = compilePattern(value);
   const isNegated = operator === "!=";
@@ -64,8 +65,16 @@ function findConditions(hosts, others, firstWord) {
   return beginsWithHost ? others.slice(1) : others;
 }
 
-/** Return the hosts that the lower-case `words` select. If there are none, unknown words are searched for in the rows' text. */
-export function selectHosts(hosts, words) {
+/** Return the words, with `rack=b` for each tag and value that are written as the page and alerts write them: `rack b`. */
+function joinTags(hosts, [word, ...rest]) {
+  if (!rest.length) return word ? [word] : [];
+  const pair = `${word}=${rest[0]}`;
+  return hosts.some((host) => hasTag(host, pair)) ? [pair, ...joinTags(hosts, rest.slice(1))] : [word, ...joinTags(hosts, rest)];
+}
+
+/** Return the hosts that the lower-case `terms` select. If there are none, unknown words are searched for in the rows' text. */
+export function selectHosts(hosts, terms) {
+  const words = joinTags(hosts, terms);
   const bare = words.filter((word) => !word.includes("="));
   const others = bare.filter((word) => !selectNamed(hosts, word).length && !resemblesHost(hosts, word));
   const inTags = others.filter((word) => !isState(word) && !hosts.some((host) => hasHealth(host, word)) && hosts.some((host) => hasInTag(host, word)));

@@ -27,5 +27,5 @@ function renderService({ report: { name, query, healthy, fallback, summary, inst
 /** Show these services, or hide the section if there are none. */
 export function renderServices(services) {
   byId("services").hidden = !services.length;
-  replaceKeepingFocus(byId("service-list"), services.map(renderService));
+  replaceKeepingFocus(byId("service-list"), () => services.map(renderService));
 }

@@ -54,9 +54,8 @@ export function updateColumns(hosts) {
   const options = tags.map((tag) => makeElement("option", {}, tag));
   byId("group").replaceChildren(makeElement("option", { value: "" }, "nothing"), ...options);
   byId("group").parentElement.hidden = !tags.length;
-  table.tHead.rows[0].replaceChildren(
-    ...columns.map((column) => makeElement("th", { scope: "col", role: "columnheader" }, makeElement("button", { type: "button", "data-column": column }, column))),
-  );
+  const makeButton = (column) => makeElement("button", { type: "button", "data-column": column, "data-key": column }, column);
+  replaceKeepingFocus(table.tHead.rows[0], () => columns.map((column) => makeElement("th", { scope: "col", role: "columnheader" }, makeButton(column))));
 }
 
 function makeRow(host) {
@@ -73,7 +72,7 @@ export function updateRow(host, latest, now) {
   const row = rows.get(host.address);
   const isNew = Boolean(latest) && now - latest.at < MINUTE;
   const health = view.isStale ? `last known: ${host.health_text}` : healthWithDuration(host, now);
-  const texts = { __proto__: null, health, note: typeset(host.note || (isNew ? (latest.what_each ?? latest.what) : "")) };
+  const texts = { __proto__: null, health, note: typeset(host.note || (isNew ? latest.what_each : "")) };
   const key = [texts.health, texts.note, isNew, view.open === host.address].join("\n");
   if (row.renderedHost === host && row.key === key) return row; // the common case, which must be fast for 1,000 rows
   Object.assign(row, { renderedHost: host, key });
@@ -147,7 +146,7 @@ export function renderRows(hosts, row, renderDetails) {
     ];
   });
   const table = byId("table");
-  replaceKeepingFocus(table, [table.tHead, ...wanted.map((some) => makeElement("tbody", { role: "rowgroup" }, ...some))]);
+  replaceKeepingFocus(table, () => [table.tHead, ...wanted.map((some) => makeElement("tbody", { role: "rowgroup" }, ...some))]);
   [...table.tHead.rows[0].cells].forEach((head, index) => {
     if (columns[index] === view.sort) head.setAttribute("aria-sort", view.isReversed ? "descending" : "ascending");
     else head.removeAttribute("aria-sort");

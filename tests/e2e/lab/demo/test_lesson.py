@@ -80,6 +80,13 @@ def test_the_keyboard_is_enough(page: Page) -> None:
     expect(page.locator("#words")).to_have_text(re.compile("Ann’s number is 7. But Ben"))
 
 
+@pytest.mark.parametrize(("fragment", "step"), [("2.5", "2"), ("-1", "1"), ("99", "5"), ("x", "1")])
+def test_any_address_opens_a_step(page: Page, fragment: str, step: str) -> None:
+    turn_to(page, 3)
+    page.evaluate("(fragment) => (location.hash = fragment)", fragment)
+    expect(page.locator("nav [aria-current=step]")).to_have_text(step)
+
+
 def test_on_a_phone_the_last_step_has_room_for_its_circle(page: Page) -> None:
     before = page.viewport_size
     page.set_viewport_size({"width": 360, "height": 640})

@@ -147,7 +147,7 @@ def test_a_double_click_acts_once_and_a_refusal_ends_with_its_cause(visitor: Vis
 
 def test_many_alerts_leave_the_hosts_in_view(visitor: Visitor, browser: Browser) -> None:
     alerts = [{"at": 0, "text": f"web-{number} has been dead. " * 5} for number in range(20)]
-    stage = {"nodes": [{"name": "web-1", "runs": True}], "racks": [], "messages": alerts}
+    stage = {"nodes": [{"name": "web-1", "runs": True}], "racks": [], "far": [], "messages": alerts}
     with browser.new_page(viewport={"width": 1280, "height": 800}) as page:
         page.route("**/page/stage", lambda route: route.fulfill(json=stage))
         page.goto(visitor.url)
@@ -164,7 +164,7 @@ def test_the_ring_and_the_lesson_are_a_click_away(visitor: Visitor) -> None:
     page.click("text=Lesson: how gossip works")
     visitor.reads("#title", "How does news spread")
     page.go_back()
-    page.click("#table a >> nth=1")  # the host's address replaces the token in the URL
+    page.click("#table a >> nth=1")
     page.reload()
     visitor.click("Kill db-1")
     visitor.click("revive db-1")
