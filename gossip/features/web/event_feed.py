@@ -15,11 +15,11 @@ import msgspec
 from gevent.event import Event as Flag
 from msgspec.structs import replace
 
-from gossip.common.presentation.member_text import Label, describe_condition, format_label
+from gossip.common.presentation.member_text import Label, describe_condition
 from gossip.common.presentation.timeline import build_timeline
 from gossip.common.util.slices import in_slices
 from gossip.core.events import Event
-from gossip.core.views.models import ConvergenceView, MemberView, filter_former_members
+from gossip.core.views.models import ConvergenceView, filter_former_members
 from gossip.server.api import RunningNode
 from gossip.server.log.logger import EventLog, NodeLog, format_timestamp
 
@@ -29,6 +29,17 @@ _HEARTBEAT_S = 5.0  # on an idle stream; the browser detects a frozen node, and 
 _QUEUED_LINES_MAX = 5000  # per browser
 _HISTORY_LINES_MAX = 40
 _DEBUG_EVENTS_MAX = 50  # per _BATCH_S
+# The ring's status for a label of the Hosts page; see `State.appearance` in `static/state.js`.
+_RING_STATUSES = {
+    Label.BANNED: "misbehaving",
+    Label.UNHEALTHY: "unhealthy",
+    Label.FLAPPING: "flapping",
+    Label.STARTING: "starting",
+    Label.DRAINED: "drained",
+    Label.DISTRUSTED: "distrusted",
+    Label.UNREACHABLE: "unreachable",
+    Label.SUSPECT: "suspect",
+}
 
 
 class Viewer:
@@ -114,15 +125,15 @@ class EventFeed:
         try:
             yield b"retry: 1000\n\n"
             last_spread: ConvergenceView | None = None
-            last_distrusted: list[str] = []
+            last_conditions: Mapping[str, str] = {}
             sent_at = time.monotonic()
             while True:
                 if viewer.is_behind:
-                    last_distrusted = []
-                    yield from self._catch_up(viewer)
-                if (distrusted := self._list_distrusted()) != last_distrusted:
-                    viewer.put(_encode_line("distrust", self._first, {"members": distrusted}))
-                    last_distrusted = distrusted
+                    last_conditions = self._read_conditions()
+                    yield from self._catch_up(viewer, last_conditions)
+                if (conditions := self._read_conditions()) != last_conditions:
+                    viewer.put(_encode_line("conditions", self._first, {"members": conditions}))
+                    last_conditions = conditions
                 # With several nodes, the browser computes the spread from their logs.
                 spread = self._first.convergence() if len(self._nodes) == 1 else None
                 if spread is not None:
@@ -147,31 +158,32 @@ class EventFeed:
                 for unsubscribe in self._unsubscribers:
                     unsubscribe()
 
-    def _list_distrusted(self) -> list[str]:
-        """Return the members that the Hosts page calls misbehaving. No event marks the end of that state.
-
-        With several nodes, the list is empty, because their own logs show which of them lie.
-        """
-        if len(self._nodes) > 1:
-            return []
+    def _read_conditions(self) -> Mapping[str, str]:
+        """Return what the Hosts page finds wrong with each member, by address. May yield."""
         directory = self._first.directory
         return directory.remember(
-            "distrusted",
+            "conditions",
             directory.revision,
-            lambda: [view.address for view in directory.list_everyone() if view.is_distrusted],
-            lambda addresses: sum(map(len, addresses)),
+            lambda: {
+                view.address: status
+                for view in in_slices(directory.list_everyone())
+                if (status := _RING_STATUSES.get(describe_condition(view).label)) and not view.displaced
+            },
+            lambda conditions: sum(map(len, conditions)),
         )
 
-    def _catch_up(self, viewer: Viewer) -> Iterator[bytes]:
+    def _catch_up(self, viewer: Viewer, conditions: Mapping[str, str]) -> Iterator[bytes]:
         """Yield the history, a snapshot of each node, and the lines logged while the snapshots were taken."""
+        hosts = self._first.directory.list_everyone()
         viewer.is_behind = False
-        past = build_timeline(self._first.history.entries_by_id())[-_HISTORY_LINES_MAX:]
+        past = build_timeline(self._first.history.entries_by_id(), hosts)[-_HISTORY_LINES_MAX:]
         lines = [{"at": each.at, "about": each.about[0], "text": f"{each.who} {each.what}"} for each in past]
         if lines:
             viewer.put(_encode_line("past", self._first, {"lines": lines}))
         for node in list(self._nodes.values()):
             viewer.put(_encode_picture(node))
             gevent.sleep(0)
+        viewer.put(_encode_line("conditions", self._first, {"members": conditions}))
         if self._props is not None:
             viewer.put(_encode_line("stage", self._first, self._props()))
         yield viewer.take()
@@ -183,19 +195,13 @@ def _encode_picture(node: RunningNode) -> bytes:
     members = node.members()
     seen = [*members, *filter_former_members(node.blacklist())] if node.is_up else members[:1]
     rows = [
-        (view.address, view.state, view.timestamp, view.status, view.name or "", view.tags, _health_of(view))
+        (view.address, view.state, view.timestamp, view.status, view.name or "", view.tags)
         for view in in_slices(seen)
         if not view.displaced  # the ring shows addresses
     ]
     strategy = status.strategy if node.is_up else None
     runs = {"runs": node.is_up, "strategy": strategy, "trust": status.trust}
     return _encode_line("picture", node, {**runs, "rows": rows})
-
-
-def _health_of(view: MemberView) -> str:
-    """Return a member's health as the ring shows it, in the values of `healthOf` in `state.js`."""
-    label = describe_condition(view).label
-    return format_label(label) if label in (Label.UNHEALTHY, Label.STARTING, Label.DRAINED) else "ok"
 
 
 def _encode_line(event: str, node: RunningNode, fields: Mapping[str, object]) -> bytes:

@@ -1,7 +1,8 @@
 // The ring page. It feeds the event stream of running nodes into a State and draws that State. A replay is the same
 // page with an embedded log, which a ReplayPlayer plays instead.
+import { sendAction } from "./demo_action.js";
 import { Feed } from "./feed.js";
-import { formatClock, linkToPage } from "./format.js";
+import { formatClock, linkToPage, token } from "./format.js";
 import { drawGrid, pairAt } from "./grid.js";
 import { Timeline, describeEntry } from "./timeline.js";
 import { LivePlayer } from "./live_player.js";
@@ -15,15 +16,18 @@ const TICK_MS = 1000;
 const RENDER_MS = 80; // minimum interval between text updates
 const REPORT_MS = 2000; // the selected member's report also changes without a log line, as when a strike expires
 const TEXT_WIDTH = 240; // pixels needed by the text in the centre of the ring
+const GRID_HINT = "Each row is one node’s view. A red name marks a member whose state has been forged.";
 const PACES = [0.2, 0.5, 1, 3, 10];
 const STATUS = {
   ok: "alive",
   unhealthy: "unhealthy",
   starting: "starting",
   drained: "drained",
+  flapping: "flapping",
   suspect: "suspected (not responding)",
   liar: "lying",
   distrusted: "misbehaving (sent false information)",
+  accused: "misbehaving (sent false information), but not lying now",
   misbehaving: "blacklisted for misbehaving",
   dead: "dead",
   left: "has left",
@@ -34,7 +38,6 @@ const STATUS = {
 };
 
 const $ = (id) => document.getElementById(id);
-const token = location.hash.slice(1);
 const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
 
 let timeline = new Timeline();
@@ -120,6 +123,9 @@ const formatNumber = (number) => number.toLocaleString("en");
 const count = (number, one, many) => `${formatNumber(number)} ${number === 1 ? one : many}`;
 const time = (seconds) => (seconds < 1 ? `${Math.max(1, Math.round(seconds * 1000))} ms` : `${seconds.toFixed(1)} s`);
 
+/** A live page calls a node a liar only while the Hosts page finds no fault with it. */
+const unnoticed = () => (state.conditions ? "undetected " : "");
+
 /** Render the heading, the summary and the tab's title. Return the number of members. */
 function renderSummary() {
   const statuses = {};
@@ -129,13 +135,14 @@ function renderSummary() {
   }
   const here = MEMBER_STATUSES.reduce((sum, status) => sum + (statuses[status] ?? 0), 0);
   const parts = [count(here, "member", "members")];
-  for (const health of ["unhealthy", "starting", "drained"]) if (statuses[health]) parts.push(`${statuses[health]} ${health}`);
+  for (const health of ["unhealthy", "flapping", "starting", "drained"]) if (statuses[health]) parts.push(`${statuses[health]} ${health}`);
   if (statuses.suspect) parts.push(`${statuses.suspect} suspected`);
   if (statuses.dead) parts.push(`${statuses.dead} dead`);
   if (statuses.left) parts.push(`${statuses.left} left`);
   if (statuses.unreachable) parts.push(`${statuses.unreachable} unreachable`);
-  if (statuses.liar) parts.push(count(statuses.liar, "liar", "liars"));
-  if (statuses.distrusted) parts.push(`${statuses.distrusted} misbehaving`);
+  if (statuses.liar) parts.push(count(statuses.liar, `${unnoticed()}liar`, `${unnoticed()}liars`));
+  const misbehaving = (statuses.distrusted ?? 0) + (statuses.accused ?? 0);
+  if (misbehaving) parts.push(`${misbehaving} misbehaving`);
   if (statuses.misbehaving) parts.push(`${statuses.misbehaving} blacklisted`);
   if (statuses.invented) parts.push(`${formatNumber(statuses.invented)} invented`);
   if (state.trust === "hearsay") parts.push("trusting hearsay");
@@ -224,7 +231,9 @@ function renderMember() {
   const { state: digit, status } = state.appearance(chosen);
   const isHere = MEMBER_STATUSES.includes(status);
   let sentence = isHere && digit !== null ? `In state ${digit}, ${STATUS[status]}` : STATUS[status];
-  if (status === "misbehaving" && chosen.hasLog) sentence += chosen.strategy ? ", and still lying" : ", but honest now";
+  if (status === "liar") sentence += state.conditions ? `, but not detected by ${state.label(state.observer)}` : "";
+  else if (chosen.strategy && chosen.runs) sentence += ", and still lying";
+  else if (status === "misbehaving" && chosen.hasLog) sentence += ", but honest now";
   $("member-name").textContent = chosen.name ? `${visible(chosen.name)} ${chosen.address}` : chosen.address;
   $("member-status").textContent = markIfStale(sentence[0].toUpperCase() + sentence.slice(1));
   $("chosen-text").textContent = `${visible(chosen.name) || chosen.address}: ${sentence}`;
@@ -241,20 +250,14 @@ function renderMember() {
   if (!$("acts").hidden) renderActions(digit);
 }
 
-/** Send a request. Return whether it succeeded, and the response body or an error message. Never throws. */
-async function request(path, options) {
-  try {
-    const answer = await fetch(path, options);
-    return { isComplete: answer.ok, text: (await answer.text()).trim() };
-  } catch {
-    return { isComplete: false, text: "The node that serves this page is not responding." };
-  }
-}
-
 /** Fetch the observer's "story" or "table" for the selected member. On failure, `refusal` is the reason. */
 async function fetchMemberData(observer, what) {
-  const { isComplete, text } = await request(`page/${what}?${new URLSearchParams({ node: observer.address, of: chosenAddress })}`);
-  return isComplete ? JSON.parse(text) : { lines: [], refusal: text };
+  try {
+    const answer = await fetch(`page/${what}?${new URLSearchParams({ node: observer.address, of: chosenAddress })}`);
+    return answer.ok ? await answer.json() : { lines: [], refusal: (await answer.text()).trim() };
+  } catch {
+    return { lines: [], refusal: "The node that serves this page is not responding." };
+  }
 }
 
 /** Fetch and show the report on the selected member, unless the current one is up to date. */
@@ -296,12 +299,7 @@ async function readTable() {
 // Demo controls.
 
 async function act(name, parameters) {
-  const { isComplete, text } = await request(`page/do/${name}?${new URLSearchParams(parameters)}`, {
-    method: "POST",
-    headers: { Authorization: `Bearer ${token}` },
-  });
-  showProblem(isComplete ? "" : text);
-  if (!isComplete) setTimeout(() => showProblem(""), 5000);
+  if (await sendAction(name, parameters, showProblem)) setTimeout(() => showProblem(""), 5000);
 }
 
 function renderControls() {
@@ -368,8 +366,9 @@ document.onkeydown = (event) => {
 $("grid").onclick = (event) => choose(pairAt($("grid"), event.offsetX, event.offsetY)?.subject ?? null);
 $("grid").onpointermove = (event) => {
   const pair = pairAt($("grid"), event.offsetX, event.offsetY);
-  $("pair").textContent = pair ? describeBelief(pair) : "";
+  $("pair").textContent = pair ? describeBelief(pair) : GRID_HINT;
 };
+$("pair").textContent = GRID_HINT;
 
 function describeBelief({ believer, subject }) {
   const belief = believer.beliefs.get(subject.address);
@@ -384,10 +383,10 @@ function describeBelief({ believer, subject }) {
 
 function drawLegend() {
   const colours = theme();
-  const signs = [["ok", "healthy; the digit is the node’s state"], ["unhealthy", "unhealthy: a health check fails"], ["drained", "drained"],
+  const signs = [["ok", "healthy; the digit is the node’s state"], ["unhealthy", "unhealthy: a health check fails, or the node is flapping"], ["drained", "drained"],
     ["starting", "starting"], ["suspect", "suspected (not responding)"], ["dead", "dead"], ["left", "left"],
-    ["unreachable", "unreachable, but reachable by peers"], ["liar", "lying or misbehaving"], ["misbehaving", "blacklisted for misbehaving"],
-    ["invented", "invented by a liar; does not exist"]];
+    ["unreachable", "unreachable, but reachable by peers"], ["liar", "lying or misbehaving"], ["accused", "sent false information, but is not lying now"],
+    ["misbehaving", "blacklisted for misbehaving"], ["invented", "invented by a liar; does not exist"]];
   $("legend").replaceChildren(
     ...signs.map(([status, meaning]) => {
       const canvas = element("canvas", "");

@@ -13,18 +13,19 @@ export const parseLog = (text) => withDeaths(text.split("\n").filter(Boolean).ma
 
 /**
  * Add the "node_stopped" event that a killed process cannot log. A node counts as stopped when a peer declares it dead
- * and the node logs nothing more before its next start.
+ * and there is no sign of life before its next start. An idle node logs nothing, so a peer's report of its return counts.
  */
 function withDeaths(lines) {
   if (lines[0]?.event === "picture") return lines; // a simulation logs these events itself
   const here = new Set(lines.map(({ node }) => node));
-  const lives = new Set(); // the nodes that log again before their next start
+  const lives = new Set(); // the nodes with a sign of life before their next start
   const all = [];
   for (const line of [...lines].reverse()) {
     const { ts, event, node, member } = line;
     all.push(line);
     if (event === "listener_started") lives.delete(node);
     else if (event !== "start_failed") lives.add(node);
+    if (event === "member_forgiven") lives.add(member);
     if (isDeath(line) && here.has(member) && !lives.has(member)) all.push({ ts, event: "node_stopped", node: member, exit_status: 1 });
   }
   return all.reverse();

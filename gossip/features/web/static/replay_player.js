@@ -2,6 +2,7 @@
 import { parseLog, Recording, unpack } from "./recording.js";
 import { theme } from "./theme.js";
 import { parseTimestamp, utc } from "./time.js";
+import { isProblem } from "./timeline.js";
 
 const SPEEDS = [0.001, 0.01, 0.1, 1, 10, 60, 600];
 const TOGETHER = 0.01; // problems closer together than this fraction of the log are merged
@@ -23,10 +24,9 @@ export class ReplayPlayer {
     this.isPlaying = true;
     const gap = TOGETHER * (this.recording.end - this.recording.start);
     this.problems = [];
-    lines.forEach(({ level }, i) => {
+    lines.forEach((line, i) => {
       const at = this.recording.times[i];
-      const isProblem = level === "warning" || level === "error";
-      if (isProblem && at >= this.recording.start && !(at - this.problems.at(-1) <= gap)) this.problems.push(at);
+      if (isProblem(line) && at >= this.recording.start && !(at - this.problems.at(-1) <= gap)) this.problems.push(at);
     });
     this.openControls();
   }
@@ -63,8 +63,9 @@ export class ReplayPlayer {
     this.seek(next < 0 ? this.recording.end : times[next]);
   }
 
+  /** Seek to the next problem, or after the last one to the first. */
   seekNextProblem() {
-    this.seek(this.problems.find((at) => at > this.clock) ?? this.recording.end);
+    this.seek(this.problems.find((at) => at > this.clock) ?? this.problems[0]);
   }
 
   openControls() {
@@ -83,7 +84,8 @@ export class ReplayPlayer {
     $("rate").onchange = () => (this.speed = Number($("rate").value));
     $("place").oninput = () => this.seek(start + Number($("place").value));
     addEventListener("keydown", (event) => {
-      if (event.target.matches("button, select, input")) return;
+      if (event.ctrlKey || event.metaKey || event.altKey) return;
+      // These keys work wherever a click has left the focus. Enter still presses the focused button.
       const key = { " ": "play", ".": "step", n: "problems" }[event.key];
       if (key) $(key).click();
       if (key) event.preventDefault();

@@ -286,19 +286,21 @@ class Ring {
 
 // The corners of the statuses that are not round, in units of a member's radius.
 const DIAMOND = [[0, -1.3], [1.3, 0], [0, 1.3], [-1.3, 0]];
+const TRIANGLE = [[0, -1.4], [1.3, 0.85], [-1.3, 0.85]];
 const CORNERS = {
   liar: DIAMOND,
   distrusted: DIAMOND,
   misbehaving: DIAMOND,
-  unhealthy: [[0, -1.4], [1.3, 0.85], [-1.3, 0.85]],
+  unhealthy: TRIANGLE,
+  flapping: TRIANGLE,
   drained: [[-0.9, -0.9], [0.9, -0.9], [0.9, 0.9], [-0.9, 0.9]],
 };
 
 /** Draw a member: a disc if it is healthy, and a distinct shape for every other status. */
 export function drawMember(ctx, x, y, size, digit, status, colours) {
   const isMember = MEMBER_STATUSES.includes(status);
-  const solid = { liar: colours.wrong, distrusted: colours.wrong, unhealthy: colours.unhealthy, drained: colours.drained }[status];
-  const isHollow = !isMember || digit === null || status === "starting";
+  const solid = { liar: colours.wrong, distrusted: colours.wrong, unhealthy: colours.unhealthy, flapping: colours.unhealthy, drained: colours.drained }[status];
+  const isHollow = !isMember || digit === null || status === "starting" || status === "unreachable";
   ctx.beginPath();
   if (status in CORNERS) {
     for (const [dx, dy] of CORNERS[status]) ctx.lineTo(x + dx * size, y + dy * size);

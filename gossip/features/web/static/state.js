@@ -4,14 +4,14 @@
 // belief can be compared with the truth, and gets a verdict: right, late or wrong.
 //
 // `handleLine(line)` accepts the events of docs/EVENTS.md in chronological order, and these synthetic events:
-//   {event: "picture", node, ts, runs, strategy, trust, rows: [[address, state, timestamp, status, name, tags, health], …]}
-//     a snapshot of the node's member table; the first row is the node itself, and `health` is optional
+//   {event: "picture", node, ts, runs, strategy, trust, rows: [[address, state, timestamp, status, name, tags], …]}
+//     a snapshot of the node's member table; the first row is the node itself
 //   {event: "past", node, ts, lines: [{at, about, text}, …]}
 //     the history from before the browser connected, oldest first
 //   {event: "spread", node, ts, address, state, timestamp, known, members, took_s}
 //     how many members have the latest state change, as far as the node knows
-//   {event: "distrust", node, ts, members: [address, …]}
-//     the members that have recently sent the node false information, but are not blacklisted
+//   {event: "conditions", node, ts, members: {address: status, …}}
+//     what the node's Hosts page finds wrong with each member. Only a replay derives this from the log instead
 //   {event: "stage", …}
 //     the state of a demo's controls
 
@@ -20,7 +20,7 @@ import { parseTimestamp } from "./time.js";
 const BANS = new Set(["misbehaving", "blocked"]);
 const REMOVED = new Set(["dead", "left", "unreachable", ...BANS]);
 /** The statuses in `State.appearance` of a node that is a member. */
-export const MEMBER_STATUSES = ["ok", "unhealthy", "starting", "drained", "suspect", "liar", "distrusted"];
+export const MEMBER_STATUSES = ["ok", "unhealthy", "starting", "drained", "flapping", "suspect", "unreachable", "liar", "distrusted", "accused"];
 const SIGNED = "signed, through ";
 const FLIGHTS_MAX = 2000;
 const CHANGES_MAX = 20;
@@ -59,6 +59,7 @@ class Node {
     this.state = null; // the state that the node itself announced
     this.strategy = null; // the attack strategy, if the node is malicious
     this.hasLied = false; // stays true after an attack until the last node has readmitted this one
+    this.forgery = null; // the first {state, timestamp} that a peer believed, but that the node never announced
     this.announcements = []; // the latest known [timestamp, state] pairs
     this.beliefs = new Map(); // address → {state, timestamp, status, via, at}
     this.since = null; // when any node first had a belief about this node
@@ -80,6 +81,7 @@ class Node {
   /** Record that this node announced `state` at `timestamp`. */
   announce(state, timestamp) {
     this.state = state;
+    if (this.forgery?.state === state && this.forgery.timestamp === timestamp) this.forgery = null; // a peer logged it first
     this.announcements.push([timestamp, state]);
     if (this.announcements.length > ANNOUNCEMENTS_MAX) this.announcements.shift();
   }
@@ -107,7 +109,7 @@ export class State {
     this.hosts = this.ports = new Set(); // of all nodes; valid while `labelVersion` equals `membershipVersion`
     this.labelVersion = 0;
     this.partitioned = new Set(); // the addresses on the far side of a partition
-    this.distrusted = new Set(); // the addresses in the latest "distrust" line
+    this.conditions = null; // address → status, from the latest "conditions" line; null in a replay
     this.stage = null; // the latest "stage" line; null unless this is a demo
   }
 
@@ -179,27 +181,31 @@ export class State {
     if (this.stage) return { state: null, status: "invented" };
     const belief = this.observer?.beliefs.get(node.address);
     if (!belief) return { state: null, status: "unknown" };
-    if (belief.status !== "ok") return { state: belief.state, status: belief.status };
-    const isDistrusted = node.health === "ok" && this.distrusted.has(node.address);
-    return { state: belief.state, status: isDistrusted ? "distrusted" : node.health };
+    if (REMOVED.has(belief.status)) return { state: belief.state, status: belief.status };
+    if (this.conditions) return { state: belief.state, status: this.conditions.get(node.address) ?? "ok" };
+    return { state: belief.state, status: belief.status === "ok" ? node.health : belief.status };
   }
 
   /**
    * Return the status of a node that has a log.
    *
-   * A liar counts as blacklisted once no honest node lists it as a member, and after its attack until all have
-   * readmitted it.
+   * On a live page, the Hosts page's verdict comes first. In a replay, a liar counts as blacklisted once no honest node
+   * lists it as a member, and after its attack until all have readmitted it.
    */
   trueStatus(node) {
     if (!node.runs) return node.end;
+    const condition = this.conditions?.get(node.address);
+    if (condition === "distrusted" && node.strategy === null) return "accused"; // with hearsay, honest nodes repeat lies
+    if (condition) return condition;
+    if (this.conditions && node.strategy !== null) return "liar";
     const isWitness = (one) => one.runs && !one.strategy;
-    const isBanned = [...node.bannedBy].some(isWitness);
+    const isBanned = !this.conditions && [...node.bannedBy].some(isWitness);
     if (node.strategy !== null) {
       const isFooled = (one) => isWitness(one) && ["ok", "suspect"].includes(one.beliefs.get(node.address)?.status);
       return isBanned && ![...this.nodes.values()].some(isFooled) ? "misbehaving" : "liar";
     }
     if (isBanned) return "misbehaving";
-    return node.suspectedBy.size ? "suspect" : node.health;
+    return node.suspectedBy.size ? "suspect" : this.conditions ? "ok" : node.health;
   }
 
   /** Judge one node's belief about another: "right", "late", "wrong", or "none" if it has no belief. */
@@ -212,7 +218,7 @@ export class State {
     if (belief.status === "left") return subject.runs ? "late" : "right"; // a node announces its leave before it stops
     if (isRemoved) return judgeRemoval(belief.status, subject);
     if (!subject.runs) return "late";
-    if (subject.state === null) return "right"; // the subject's log starts too late to tell
+    if (subject.state === null || belief.state === null) return "right"; // a log starts too late to tell
     if (belief.state === subject.state) return "right";
     return subject.hasAnnounced(belief.state, belief.timestamp) ? "late" : "wrong";
   }
@@ -253,6 +259,7 @@ export class State {
     node.beliefs.set(address, Object.assign(belief, fields, { at: this.now }));
     subject.noteOpinion(node, belief.status);
     this.recountBelief(node, subject);
+    if (!REMOVED.has(belief.status) && node.verdicts.get(subject) === "wrong") subject.forgery ??= { ...belief };
     this.version++;
   }
 
@@ -378,9 +385,7 @@ const HANDLERS = {
     for (const address of [...node.beliefs.keys()]) if (!known.has(address)) state.forget(node, address);
     Object.assign(node, { runs: line.runs, strategy: line.strategy, hasLied: node.hasLied || line.strategy !== null });
     state.trust = line.trust ?? state.trust;
-    state.distrusted.clear(); // a "distrust" line follows if there is any
-    for (const [address, digit, timestamp, status, name, tags, health] of line.rows) {
-      if (health) state.setHealth(node, address, health);
+    for (const [address, digit, timestamp, status, name, tags] of line.rows) {
       if (status === "misbehaving" && !node.beliefs.has(address)) state.node(address).hasLied = true; // before the page was opened
       if (!state.node(address).hasLog || address === node.address) state.setNameAndTags(state.node(address), name, tags);
       if (address !== node.address) state.setBelief(node, address, { state: digit, timestamp, status, via: "" });
@@ -393,8 +398,8 @@ const HANDLERS = {
     const change = state.changeOf(line.address, line.timestamp, line.state);
     if (change && state.logCount === 1) Object.assign(change, { known: line.known, of: line.members, took: line.took_s });
   },
-  distrust(state, node, line) {
-    state.distrusted = new Set(line.members);
+  conditions(state, node, line) {
+    state.conditions = new Map(Object.entries(line.members));
     state.version++;
   },
   stage(state, node, line) {

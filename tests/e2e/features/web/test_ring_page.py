@@ -411,6 +411,25 @@ def test_the_timeline_marks_a_false_belief(demo: Demo) -> None:
     ]
 
 
+@pytest.mark.parametrize(
+    ("first", "undo"),
+    [("member_blacklisted", "member_forgiven"), ("member_ill", "member_well")],
+)
+def test_the_timeline_merges_a_late_report_but_no_repetition(demo: Demo, first: str, undo: str) -> None:
+    found = in_browser(
+        demo.page,
+        f"""
+        const {{ Timeline }} = await import("/page/timeline.js");
+        const [timeline, first, undo] = [new Timeline(), "{first}", "{undo}"];
+        for (const [node, event] of [[A, first], [A, undo], [C, first], [C, undo], [C, first], [A, first]]) {{
+            timeline.handleLine(line(node, event, {{ member: B }}), state);
+        }}
+        return timeline.items.map((item) => [item.line.event, item.nodes.size]);
+        """,
+    )
+    assert found == [[first, 2], [undo, 2], [first, 2]]
+
+
 def labels(page: Page, count: int, width: int, height: int, chosen: int) -> list[tuple[float, float, float]]:
     """Return the middle and the width of each label on a ring with so many members."""
     found: list[tuple[float, float, float]] = in_browser(

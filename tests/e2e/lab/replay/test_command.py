@@ -7,16 +7,20 @@ gracefully.
 import gzip
 import json
 import re
+import shlex
 from base64 import b64decode
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, expect
+from playwright.sync_api import Browser, Page, expect
 
 from gossip.cli import main
 from gossip.lab.replay import command as replay
 from gossip.lab.replay.log_parser import LogExcerpt, parse_log_events
+from tests.support import launch
+from tests.support.processes import GOSSIPD, ROOT
 
 A, B = "10.0.0.1:5001", "10.0.0.2:5001"
 
@@ -127,3 +131,79 @@ def test_a_log_without_update_timestamps_and_sources_plays(browser: Browser, tmp
     expect(page.locator("#news li").first).to_contain_text("10.0.0.2 is in state 4")
     assert not problems
     page.close()
+
+
+def open_replay(page: Page, directory: Path, lines: Sequence[bytes]) -> None:
+    log, html = directory / "log", directory / "out.html"
+    log.write_bytes(b"\n".join(lines))
+    assert main.main(["replay", str(log), "--html", str(html)]) == 0
+    page.goto(html.as_uri())
+    expect(page.locator("#reel")).to_be_visible()
+
+
+def test_next_problem_stops_only_at_a_fault_that_the_page_shows(browser: Browser, tmp_path: Path) -> None:
+    harmless = [
+        line(20, A, "config_warning", reason="unset", level="warning"),
+        line(25, A, "member_ill", member=B, drained="new disk", level="warning"),
+        line(30, A, "adversary_set", strategy=None, level="warning"),
+    ]
+    error = line(45, A, "hub_error", context="", traceback="", level="error")
+    with browser.new_page() as page:
+        open_replay(page, tmp_path, [*ONE, *harmless, error])
+        death = ("09:00:40.0 UTC", "db-1 is dead")
+        for when, news in (death, ("09:00:45.0 UTC", "logged the error hub_error"), death):
+            page.click("#problems")
+            expect(page.locator("#when")).to_have_text(when)
+            expect(page.locator("#news li").first).to_contain_text(news)
+
+
+def test_the_keys_work_wherever_a_click_has_left_the_focus(browser: Browser, tmp_path: Path) -> None:
+    with browser.new_page() as page:
+        open_replay(page, tmp_path, ONE)
+        for control in ("#step", "#problems", "#play", "#place", "#rate"):
+            page.fill("#place", "5")
+            page.focus(control)
+            for key, when in ((".", "09:00:10.0 UTC"), ("n", "09:00:40.0 UTC")):
+                page.keyboard.press(key)
+                expect(page.locator("#when")).to_have_text(when)
+            for label in ("Pause", "Play"):
+                page.keyboard.press("Space")
+                expect(page.locator("#play")).to_have_text(label)
+
+
+def test_a_node_that_logs_nothing_while_a_peer_loses_it_is_not_dead(browser: Browser, tmp_path: Path) -> None:
+    with browser.new_page() as page:
+        open_replay(page, tmp_path, [*ONE[:4], *OTHER, line(45, A, "member_forgiven", member=B, state=7)])
+        page.fill("#place", "45")
+        expect(page.locator("#news li").first).to_contain_text("db-1 rejoined")
+        expect(page.locator("#summary")).to_have_text("2 members")
+
+
+# Notes whether each column of the grid last had a bold label. Those labels are the only rotated text.
+_NOTE_COLUMNS = """
+window.columns = {};
+const { fillText } = CanvasRenderingContext2D.prototype;
+CanvasRenderingContext2D.prototype.fillText = function (text, ...place) {
+    if (this.canvas.id === "grid" && this.getTransform().b) columns[text] = /bold|700/.test(this.font);
+    fillText.call(this, text, ...place);
+};
+"""
+
+
+def test_the_lessons_riddle_ends_with_one_labelled_candidate(browser: Browser, tmp_path: Path) -> None:
+    text = (ROOT / "docs/internals/TEACHING.md").read_text("utf-8").partition("## Find the liar")[2]
+    command = re.findall(r"^    gossipd (sim .*)", text, re.MULTILINE)[0]
+    answer = re.findall(r"\*\*Answer\.\*\* ([\d.]+)\. ", text)[0]
+    assert launch.run([*GOSSIPD, *shlex.split(command)], cwd=tmp_path).returncode == 0
+    lines = (tmp_path / "all.json").read_bytes().splitlines()
+    with browser.new_page() as page:
+        page.add_init_script(_NOTE_COLUMNS)
+        open_replay(page, tmp_path, [each for each in lines if b"adversary_set" not in each])
+        page.press("#place", "End")
+        expect(page.locator("#tally")).to_contain_text("wrong")
+        columns = page.evaluate("columns")
+        assert len(columns) == 12
+        assert [name for name, is_forged in columns.items() if not is_forged] == [answer]
+        box = page.locator("#grid").bounding_box()
+        page.hover("#grid", position={"x": box["width"] - 3, "y": box["height"] - 3})
+        expect(page.locator("#pair")).to_contain_text("10.0.0.12 itself")

@@ -90,7 +90,8 @@ def test_a_browser_gets_a_snapshot_and_then_log_lines(monkeypatch: pytest.Monkey
     batches = event_feed.EventFeed([node]).stream()
     assert not node.watchers
     assert next(batches).startswith(b"retry")
-    (picture,) = lines_of(batches)
+    picture, conditions = lines_of(batches)
+    assert (conditions["event"], conditions["members"]) == ("conditions", {})
     assert picture["event"] == "picture"
     assert [row[:2] for row in picture["rows"]] == [[str(OWN), 3], [str(PEER), 1]]
     for watcher in node.watchers:
@@ -153,7 +154,7 @@ def test_a_browser_gets_the_history_from_before_it_connected() -> None:
     node.history.handle_event(changes.departed(PEER, "refused"), 2.0)
     batches = event_feed.EventFeed([node]).stream()
     next(batches)
-    past, picture = lines_of(batches)
+    past, picture, _ = lines_of(batches)
     assert past["lines"] == [{"at": 2, "about": str(PEER), "text": f"{PEER} is dead: connection refused"}]
     assert picture["event"] == "picture"
 
