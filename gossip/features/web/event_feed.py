@@ -15,7 +15,7 @@ import msgspec
 from gevent.event import Event as Flag
 from msgspec.structs import replace
 
-from gossip.common.presentation.member_text import Label, describe_condition
+from gossip.common.presentation.member_text import describe_condition, format_label_key
 from gossip.common.presentation.timeline import build_timeline
 from gossip.common.util.slices import in_slices
 from gossip.core.events import Event
@@ -29,17 +29,6 @@ _HEARTBEAT_S = 5.0  # on an idle stream; the browser detects a frozen node, and 
 _QUEUED_LINES_MAX = 5000  # per browser
 _HISTORY_LINES_MAX = 40
 _DEBUG_EVENTS_MAX = 50  # per _BATCH_S
-# The ring's status for a label of the Hosts page; see `State.appearance` in `static/state.js`.
-_RING_STATUSES = {
-    Label.BANNED: "misbehaving",
-    Label.UNHEALTHY: "unhealthy",
-    Label.FLAPPING: "flapping",
-    Label.STARTING: "starting",
-    Label.DRAINED: "drained",
-    Label.DISTRUSTED: "distrusted",
-    Label.UNREACHABLE: "unreachable",
-    Label.SUSPECT: "suspect",
-}
 
 
 class Viewer:
@@ -159,15 +148,16 @@ class EventFeed:
                     unsubscribe()
 
     def _read_conditions(self) -> Mapping[str, str]:
-        """Return what the Hosts page finds wrong with each member, by address. May yield."""
+        """Return what the Hosts page finds wrong with each member or banned node, by address. May yield."""
         directory = self._first.directory
         return directory.remember(
             "conditions",
             directory.revision,
             lambda: {
-                view.address: status
+                view.address: word
                 for view in in_slices(directory.list_everyone())
-                if (status := _RING_STATUSES.get(describe_condition(view).label)) and not view.displaced
+                if view.tombstone_status in (None, "misbehaving")
+                and (word := format_label_key(describe_condition(view).label)) != "healthy"
             },
             lambda conditions: sum(map(len, conditions)),
         )

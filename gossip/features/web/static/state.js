@@ -10,7 +10,7 @@
 //     the history from before the browser connected, oldest first
 //   {event: "spread", node, ts, address, state, timestamp, known, members, took_s}
 //     how many members have the latest state change, as far as the node knows
-//   {event: "conditions", node, ts, members: {address: status, …}}
+//   {event: "conditions", node, ts, members: {address: word, …}}
 //     what the node's Hosts page finds wrong with each member. Only a replay derives this from the log instead
 //   {event: "stage", …}
 //     the state of a demo's controls
@@ -399,7 +399,7 @@ const HANDLERS = {
     if (change && state.logCount === 1) Object.assign(change, { known: line.known, of: line.members, took: line.took_s });
   },
   conditions(state, node, line) {
-    state.conditions = new Map(Object.entries(line.members));
+    state.conditions = new Map(Object.entries(line.members).map(([address, word]) => [address, word === "banned" ? "misbehaving" : word]));
     state.version++;
   },
   stage(state, node, line) {
