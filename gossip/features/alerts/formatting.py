@@ -4,7 +4,7 @@ The sentences come from the same code as those of `status` and the web UI. Names
 members, so they are shortened and escaped: in a chat they must not become mentions, links or markup.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
@@ -80,6 +80,8 @@ def compose_alert(alert: PendingAlert, context: AlertContext) -> AlertMessage:
             for each in seen
             if (each.host.host_id, each.check) not in reported and each.check not in each.host.excused
         ]
+    if alert.settling:
+        problems += _complete_domains(problems, alert.settling, context.members)
     outages = outage.group_outages(
         problems, others, context.tombstones, context.wall, is_isolated=is_minority
     )
@@ -108,6 +110,23 @@ def compose_alert(alert: PendingAlert, context: AlertContext) -> AlertMessage:
         "alive": len(others),
     }
     return AlertMessage(text, fields)
+
+
+def _complete_domains(
+    problems: Sequence[HostProblem], settling: Collection[HostId], members: Sequence[MemberView]
+) -> list[HostProblem]:
+    """Return a problem for each `settling` host that a failure domain lacks to be back as a whole.
+
+    If web-1 has flapped before its rack loses power, its own recovery alert comes minutes after that of its
+    neighbours. Neither alert would then name the rack, although the failure alert did.
+    """
+    since = {each.host.host_id: each.since for each in problems if not each.check}
+    recovered = [view for view in members if view.host_id in since or view.host_id in settling]
+    added = []
+    for hosts in outage.DomainCensus(members).find_failure_domains(recovered).values():
+        if times := [since[view.host_id] for view in hosts if view.host_id in since]:
+            added += [HostProblem(view, times[0]) for view in hosts if view.host_id not in since]
+    return added
 
 
 def _host_problem(

@@ -265,6 +265,14 @@ class IncidentTracker:
         """Return the checks of a member's incidents, with "" for its death."""
         return [*self._by_member.get(member, ())]
 
+    def find_settling(self, resolved: Collection[Incident]) -> set[HostId]:
+        """Return the hosts that died repeatedly, also during `resolved`, and await their recovery alert."""
+        began = min(each.began_at for each in resolved)
+        ended = max(each.recovered_at or inf for each in resolved)
+        deaths = (each for each in self if not each.check and each.failure_count > 1)
+        up = (each for each in deaths if each.resolved_at < inf and "back" not in each.deliveries)
+        return {each.host for each in up if each.began_at < ended and began < (each.recovered_at or inf)}
+
     def record_failure(
         self,
         member: HostId,

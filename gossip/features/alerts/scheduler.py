@@ -87,6 +87,8 @@ class PendingAlert(NamedTuple):
         start: When the first turn began.
         refreshed_at: The time of the last `refresh`.
         suppressed: For each member, how many other failures the budget held back.
+        settling: For a recovery, the hosts that were down at the same time and are up again, but are still
+            held down because they have failed repeatedly.
     """
 
     kind: AlertKind
@@ -98,6 +100,7 @@ class PendingAlert(NamedTuple):
     wait_s: float = 0.0
     refreshed_at: float = 0.0
     suppressed: Mapping[HostId, int] = {}
+    settling: Collection[HostId] = ()
 
 
 class AlertScheduler:
@@ -227,6 +230,8 @@ class AlertScheduler:
         is_minority = alert.is_minority and self._silent_count >= view.alive
         if not still_due:
             return None
+        if alert.kind == "back":
+            alert = alert._replace(settling=self.incidents.find_settling(still_due))
         return alert._replace(
             incidents=still_due, is_minority=is_minority, refreshed_at=now.mono, suppressed=suppressed
         )
