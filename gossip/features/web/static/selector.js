@@ -9,6 +9,7 @@ const UNNAMED_CHECK = "(other)";
 
 const isState = (word) => STATE_WORDS.includes(word);
 const hasHealth = (host, word) => host.health_words.some((each) => each.toLowerCase() === word);
+const hasTag = ({ tags }, word) => Object.entries(tags).some((tag) => tag.join("=").toLowerCase() === word);
 const hasInTag = (host, word) => Object.values(host.tags).some((value) => value.toLowerCase().includes(word));
 const searchText = ({ name, address, note, tags }) => [name, address, note, ...Object.entries(tags).map((tag) => tag.join("="))].join(" ").toLowerCase();
 
@@ -24,7 +25,7 @@ function compilePattern(pattern) {
 /** Return the group of a word about a tag, and the hosts that it selects. The words of a group are alternatives. */
 function selectTagged(hosts, word) {
   const [, key, operator, value] = word.match(/^([^=]*?)(!=|==|=)(.*)$/);
-  const literal = hosts.filter(({ tags }) => Object.entries(tags).some((tag) => tag.join("=").toLowerCase() === word));
+  const literal = hosts.filter((host) => hasTag(host, word));
   if (literal.length) return [`${key}=`, literal];
   const matches = compilePattern(value);
   const isNegated = operator === "!=";
@@ -41,9 +42,10 @@ const identify = (host) => [host.name, ...host.address.match(/^\[?([^/\]]*)\]?:(
 /** Return the hosts whose name, address, IP or port matches `word`, or else those that contain it. */
 function selectNamed(hosts, word) {
   const matches = compilePattern(word);
+  const matchesAlert = compilePattern(word.replace("\u2026", "*").normalize("NFKC")); // alerts shorten names, and use look-alikes
   const exact = hosts.filter((host) => {
     const [name, address, ip, port] = identify(host);
-    return [name, address, ip].some(matches) || port === word;
+    return [name, address, ip].some(matches) || matchesAlert(name) || port === word;
   });
   if (exact.length || isState(word)) return exact;
   return hosts.filter(({ name, address }) => name.toLowerCase().includes(word) || (/[.:]/.test(word) && address.includes(word)));
@@ -64,8 +66,16 @@ function findConditions(hosts, others, firstWord) {
   return beginsWithHost ? others.slice(1) : others;
 }
 
-/** Return the hosts that the lower-case `words` select. If there are none, unknown words are searched for in the rows' text. */
-export function selectHosts(hosts, words) {
+/** Return the words, with `rack=b` for each tag and value that are written as the page and alerts write them: `rack b`. */
+function joinTags(hosts, [word, ...rest]) {
+  if (!rest.length) return word ? [word] : [];
+  const pair = `${word}=${rest[0]}`;
+  return hosts.some((host) => hasTag(host, pair)) ? [pair, ...joinTags(hosts, rest.slice(1))] : [word, ...joinTags(hosts, rest)];
+}
+
+/** Return the hosts that the lower-case `terms` select. If there are none, unknown words are searched for in the rows' text. */
+export function selectHosts(hosts, terms) {
+  const words = joinTags(hosts, terms);
   const bare = words.filter((word) => !word.includes("="));
   const others = bare.filter((word) => !selectNamed(hosts, word).length && !resemblesHost(hosts, word));
   const inTags = others.filter((word) => !isState(word) && !hosts.some((host) => hasHealth(host, word)) && hosts.some((host) => hasInTag(host, word)));
