@@ -91,7 +91,7 @@ FAILING_COMMANDS = (
     "inventory --socket {nowhere}",
     "roll two --socket {nowhere} -- true",
     "roll no-such-member --socket {node} -- true",
-    "secret --replace no-such-file",
+    "secret --rotate no-such-file",
 )
 ON = ("member-join", "member-leave", "member-update", "user", "query")
 

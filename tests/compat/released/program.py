@@ -8,31 +8,8 @@ import msgspec
 from gossip import Cluster, MemberUpdated, UserEvent
 
 # The program borrows the release's own codec for the control socket, an internal module.
-try:  # up to 0.5.1
-    from gossip.shell.control.protocol import Answer, Complete, Follow, Happened, Hello, Look, Looked, Offers
-    from gossip.shell.control.protocol import Outcome, Run, Trace, Traced, Untrace, encode
-    from gossip.shell.control.sockets import reach
-except ModuleNotFoundError:  # 0.7.0 and later
-    try:  # up to 0.9.0
-        from gossip.control import protocol, sockets
-    except ModuleNotFoundError:
-        from gossip.common.control import sockets
-        from gossip.server.control import protocol
-    Complete = protocol.CompleteRequest
-    Offers = protocol.CompletionsMessage
-    Happened = protocol.EventMessage
-    Follow = protocol.FollowRequest
-    Hello = protocol.Hello
-    Looked = protocol.OverviewMessage
-    Look = protocol.OverviewRequest
-    Outcome = protocol.ResultMessage
-    Run = protocol.RunRequest
-    Answer = protocol.ServerMessage
-    Traced = protocol.TraceMessage
-    Trace = protocol.TraceRequest
-    Untrace = protocol.UntraceRequest
-    encode = protocol.encode_message
-    reach = sockets.connect_to_node
+from gossip.common.control.targets import connect_to_node
+from gossip.server.control import protocol
 
 (address,) = sys.argv[1:]
 told = {}
@@ -50,8 +27,8 @@ with Cluster.attach(address) as cluster:
     told["answers"] = [answer.problem for answer in cluster.ask("load", role="api")]
 
 # What `attach` sends, and reads strictly.
-read_answer = msgspec.json.Decoder(Answer).decode
-with reach(address) as sock, sock.makefile("rb") as lines:
+read_answer = msgspec.json.Decoder(protocol.ServerMessage).decode
+with connect_to_node(address) as sock, sock.makefile("rb") as lines:
     sock.settimeout(60)
 
     def read(kind):
@@ -59,19 +36,22 @@ with reach(address) as sock, sock.makefile("rb") as lines:
             pass
         return answer
 
-    def ask(request, kind=Outcome):
-        sock.sendall(encode(request))
+    def ask(request, kind=protocol.ResultMessage):
+        sock.sendall(protocol.encode_message(request))
         return read(kind)
 
-    read(Hello)
-    assert ask(Run(1, "members --alive", live=True)).ok
-    assert ask(Run(2, ("state", "8"))).ok
-    told["completed"] = [offer.text for offer in ask(Complete(3, "memb"), Offers).offers]
-    told["looked"] = msgspec.to_builtins(ask(Look(4), Looked))["picture"]["state"]
-    ask(Follow(5, json=True))
-    ask(Trace(6, address))
-    ask(Run(7, "state 9"))
-    told["happened"] = json.loads(bytes(ask(Run(8, "state 6"), Happened).event))["event"]
-    assert ask(Run(9, "state 5"), Traced).line
-    assert ask(Untrace(10)).ok
+    read(protocol.Hello)
+    assert ask(protocol.RunRequest(1, "members --alive", live=True)).ok
+    assert ask(protocol.RunRequest(2, ("state", "8"))).ok
+    completions = ask(protocol.CompleteRequest(3, "memb"), protocol.CompletionsMessage)
+    told["completed"] = [offer.text for offer in completions.offers]
+    overview = ask(protocol.OverviewRequest(4), protocol.OverviewMessage)
+    told["looked"] = msgspec.to_builtins(overview)["picture"]["state"]
+    ask(protocol.FollowRequest(5, json=True))
+    ask(protocol.TraceRequest(6, address))
+    ask(protocol.RunRequest(7, "state 9"))
+    logged = ask(protocol.RunRequest(8, "state 6"), protocol.EventMessage)
+    told["happened"] = json.loads(bytes(logged.event))["event"]
+    assert ask(protocol.RunRequest(9, "state 5"), protocol.TraceMessage).line
+    assert ask(protocol.UntraceRequest(10)).ok
 print(json.dumps(told))

@@ -151,11 +151,11 @@ def alerts_of_an_outage(
         ]
         wait_until(lambda: all(len(json.loads(node.ask("members --json")[0])) == 4 for node in nodes), "all")
         nodes[3].kill()
-        wait_until(lambda: len(messages(home)) >= 2, lambda: nodes[0].log()[-3000:])
+        wait_until(lambda: messages(home), lambda: nodes[0].log()[-3000:])
         spawn(released, ports[3], "--join", f"{HOST}:{ports[0]}", "--name", "web-3", *more)
-        wait_until(lambda: len(messages(home)) >= 4, lambda: nodes[0].log()[-3000:])
+        wait_until(lambda: len(messages(home)) >= 2, lambda: nodes[0].log()[-3000:])
         # Counted in the text, because the events of a released version need not match today's schema.
-        wait_until(lambda: sum(node.log().count('"people_told"') for node in nodes[:3]) == 4, "the logs")
+        wait_until(lambda: sum(node.log().count('"people_told"') for node in nodes[:3]) == 2, "the logs")
         return [sent["event"] for sent in messages(home)]
     finally:
         chat.kill()

@@ -195,7 +195,7 @@ def test_the_files_are_judged_with_the_variables_of_a_restart(spawn, tmp_path, m
     assert judge("NEW_RACK", None) == ["note"]
 
 
-@pytest.mark.parametrize(("command", "errors"), [("true", 0), ("true && true", 1)])
+@pytest.mark.parametrize(("command", "errors"), [("true", 0), ("cut -d ; -f 1", 1)])
 def test_the_files_of_a_node_that_awaits_its_upgrade_are_judged_by_the_new_version(
     spawn, tmp_path, monkeypatch, command, errors
 ):

@@ -5,8 +5,9 @@ import ssl
 import pytest
 from cryptography import x509
 
-from gossip.common.config.secret_file import ROTATION_UNFINISHED_COMMENT, format_secrets, generate_secret
+from gossip.common.config.secret_file import format_secrets, generate_secret
 from gossip.core.settings import TlsSettings
+from gossip.ops.deploy.secret_passes import HostPass, reissue_pass
 from gossip.server.net.tls.certificates import is_for_any_address, parse_secret_name
 from gossip.server.net.tls.files import TlsFileError
 from gossip.server.net.tls.identity import load_identity
@@ -48,7 +49,7 @@ def test_a_pass_stops_trusting_the_old_ca_only_when_a_peer_presents_the_new_one(
 
 @pytest.mark.parametrize(
     "text",
-    [format_secrets([NEW, OLD]), ROTATION_UNFINISHED_COMMENT + issue_pass([HOST], [NEW, OLD])],
+    [format_secrets([NEW, OLD]), reissue_pass(HostPass.parse(issue_pass([HOST], [OLD])), [NEW, OLD])],
     ids=["secrets", "pass of an unfinished rotation"],
 )
 def test_the_old_ca_stays_trusted_while_the_operator_lists_it(load, text):
