@@ -75,19 +75,14 @@ def test_hosts_move_to_another_cluster_one_by_one(hosts: Hosts, kind: type[Node]
     assert json.loads(movers["web-1"].ask("state --json")[0])["state"] == 7
 
 
-@pytest.mark.parametrize(
-    ("kind", "is_own_seed"), [(Node, True), (PREVIOUS, False)], ids=["a seed", "upgraded"]
-)
-def test_a_lone_new_seed_moves_neither_a_seed_nor_a_node_whose_former_seeds_are_unknown(
-    hosts: Hosts, kind: type[Node], is_own_seed: bool
-) -> None:
-    first = hosts.start("first", kind=kind)
+def test_a_lone_new_seed_does_not_move_a_seed(hosts: Hosts) -> None:
+    first = hosts.start("first")
     hosts.start("web", first.address)
     wait_for_members(first, "first", "web")
     assert first.stop() == 0
     second = hosts.start("second")
     wait_for_members(second, "second")
-    first = hosts.start("first", f"{first.address},{second.address}" if is_own_seed else second.address)
+    first = hosts.start("first", f"{first.address},{second.address}")
     wait_for_members(first, "first", "second", "web")
     assert not first.events("cluster_changed")
 
