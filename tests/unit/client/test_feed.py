@@ -324,7 +324,8 @@ def test_a_handler_that_is_refused_after_a_reconnect_is_logged(serve, caplog, mo
 
 
 def build_picture(rows, waiting=None):
-    return {"incomplete": waiting, "waiting": waiting, "unverified": [], "picture": {"rows": rows}}
+    joining = {"incomplete": waiting, "waiting": waiting, "joined": waiting is None, "joining": False}
+    return {**joining, "unverified": [], "picture": {"rows": rows}}
 
 
 def test_a_forked_program_keeps_its_members_until_the_restarted_node_has_verified_them() -> None:
