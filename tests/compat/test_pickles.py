@@ -13,7 +13,7 @@ member = Member(
     "10.0.0.7:5001",
     tags=Tags(role="web"),
     failing=(FailingCheck("web", "HTTP 503"),),
-    availability=Availability(problems=(Impairment(Tier.DRAINED),), is_presumed_healthy=True),
+    availability=Availability(problems=(Impairment(Tier.DRAINED),)),
     policy=Policy(fail_open=True, services=(Service("shop", (("role", "web"),)),)),
 )
 event = MemberJoined(member)
