@@ -7,6 +7,7 @@ streams wake the event loop with `call_soon_threadsafe`.
 import asyncio
 import inspect
 import math
+import sys
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
 from contextlib import suppress
@@ -140,7 +141,7 @@ class Cluster(cluster.Members):
 
     async def leave(self) -> None:
         """Make the node leave the cluster gracefully and stop, even if this program only attached to it."""
-        await _run_in_thread(self._cluster.leave)
+        await _run_in_thread(self._cluster.session.leave, sys.exception())
 
     @property
     def _cluster(self) -> cluster.Cluster:

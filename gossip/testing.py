@@ -320,7 +320,7 @@ class _SimulatedSession:
     def wait_until_joined(self, join_s: float | None) -> None:
         """Do nothing: `World.join` has already waited for the join."""
 
-    def leave(self) -> None:
+    def leave(self, error: BaseException | None) -> None:
         self.close()
 
     def close(self) -> None:

@@ -13,32 +13,33 @@ from collections.abc import Callable
 from gossip import Cluster
 
 
-def take_turn(cluster: Cluster, first: int, period: int, job: Callable[[], object]) -> None:
-    """On the oldest worker, run the job if none has finished it in this `period`, and none is running it.
+def take_turn(cluster: Cluster, started: float, due: float, job: Callable[[], object]) -> None:
+    """On the oldest worker, run the job that was last `due`, unless a worker has finished it or runs it.
 
-    Each worker repeats the last finished period in its tag `done`, so that it outlasts any single worker.
-    Until a job has finished, the period of this worker's start, `first`, counts as done.
+    Each worker repeats in its tag `done` when the last finished job was due, so that this outlasts any single
+    worker. Without such a tag, jobs that were due before this worker `started` are skipped.
     """
     workers = cluster.members(role="worker")
-    done = max((int(each.tags["done"]) for each in workers if "done" in each.tags), default=None)
-    is_due = period > (first if done is None else done)
+    done = max((float(each.tags["done"]) for each in workers if "done" in each.tags), default=None)
+    is_due = due > (started if done is None else done)
     is_running = any("busy" in each.tags for each in workers)
     if is_due and not is_running and cluster.oldest(role="worker") == cluster.me:
         cluster.set_tags(busy="yes")
         job()
-        cluster.set_tags(busy=None, done=period)
+        cluster.set_tags(busy=None, done=due)
     elif done is not None and not cluster.me.has({"done": done}):
         cluster.set_tags(done=done)
 
 
 def main(join: str, every_s: str, *command: str) -> None:
     """Join the cluster and run the job on schedule until stopped."""
-    first = int(time.time() // float(every_s))
+    started = time.time()
     with Cluster(join, tags={"role": "worker"}) as cluster:
         events = cluster.events(role="worker")
         while True:
             events.take(1)
-            take_turn(cluster, first, int(time.time() // float(every_s)), lambda: subprocess.run(command))
+            due = time.time() // float(every_s) * float(every_s)
+            take_turn(cluster, started, due, lambda: subprocess.run(command))
 
 
 if __name__ == "__main__":

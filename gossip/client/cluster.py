@@ -1,6 +1,7 @@
 """`Cluster`, the blocking API with which a program joins a cluster, reads its members and messages them."""
 
 import json
+import sys
 import time
 import weakref
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -304,11 +305,12 @@ class Cluster(Members):
     def leave(self) -> None:
         """Make the node leave the cluster gracefully and stop, even if this program only attached to it.
 
-        If this Cluster started the node, its peers do not expect it back. The Cluster is closed afterwards.
+        If this Cluster started the node, its peers do not expect it back, unless the call comes while an
+        exception is being handled, as in `finally`. The Cluster is closed afterwards.
 
         >>> Cluster().leave()
         """
-        self.session.leave()
+        self.session.leave(sys.exception())
 
     # Watching the cluster.
 

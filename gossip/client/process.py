@@ -181,8 +181,11 @@ class NodeProcess:
 
     def _connect(self, popen: subprocess.Popen[bytes], stderr_fd: int) -> ControlClient:
         """Return a connection to the starting node. Raise NodeFailed, with the last line of `stderr_fd`."""
-        if link := self._wait_for_link():
-            return link
+        deadline = time.monotonic() + _START_TIMEOUT_S
+        while popen.poll() is None and time.monotonic() < deadline:
+            if link := self.find_node():
+                return link
+            time.sleep(_POLL_S)
         if popen.poll() is None:
             wait_or_kill(popen, 0)
             raise NodeFailed(
@@ -192,32 +195,30 @@ class NodeProcess:
         reason = error_line.removeprefix("gossipd: ") or f"exit status {popen.returncode}"
         raise NodeFailed(f"the node at {self.address} didn't start: {reason}")
 
-    def find_moved_node(self) -> ControlClient | None:
-        """Wait for a node that starts again at another address, and connect. Return None if it has exited."""
-        return self._wait_for_link() if self._may_move else None
+    def find_node(self) -> ControlClient | None:
+        """Return a connection to this very process, wherever it has moved, or None if it does not answer.
 
-    def _wait_for_link(self) -> ControlClient | None:
-        """Poll until a control socket of this very process answers. Return None on timeout or its exit."""
-        deadline = time.monotonic() + _START_TIMEOUT_S
+        A child that was forked before the start knows no pid, and takes the node that has the port.
+        """
         suffix = f"_{self.address.rpartition(':')[2]}"  # a node that moves keeps its port
-        while self._is_running() and time.monotonic() < deadline:
-            moved = (
-                [str(path) for path in list_sockets() if path.stem.endswith(suffix)] if self._may_move else []
-            )
-            for where in (self.where, *moved):
-                with suppress(NodeGone):
-                    link = connect_to_node(where)
-                    if link.pid == self.pid:
-                        if self._may_move:
-                            self._set_address(link.address)
-                        return link
-                    link.close()  # another node has this address or port
-            time.sleep(_POLL_S)
+        moved = [str(path) for path in list_sockets() if path.stem.endswith(suffix)] if self._may_move else []
+        for where in (self.where, *moved):
+            with suppress(NodeGone):
+                link = connect_to_node(where)
+                if self.pid in (0, link.pid):
+                    if self._may_move:
+                        self._set_address(link.address)
+                    return link
+                link.close()  # another node has this address or port
         return None
 
-    def _is_running(self) -> bool:
+    @property
+    def may_be_moving(self) -> bool:
+        """Whether a node that does not answer may be starting again at another address."""
+        if self._popen is None or not self._may_move:
+            return False
         if self.is_own:
-            return self._popen is not None and self._popen.poll() is None
+            return self._popen.poll() is None
         try:
             os.kill(self.pid, 0)
         except OSError as error:

@@ -42,7 +42,7 @@ class Session(Protocol):
     def subscribe(self, events: Events) -> None: ...
     def register_handlers(self, answers: QueryHandlers) -> None: ...
     def wait_until_joined(self, join_s: float | None) -> None: ...
-    def leave(self) -> None: ...
+    def leave(self, error: BaseException | None) -> None: ...
     def close(self) -> None: ...
 
 
@@ -147,13 +147,14 @@ class NodeSession:
         """Make the node forward queries to the handlers; see `Feed.register_handlers`."""
         self._live_feed().register_handlers(answers)
 
-    def leave(self) -> None:
-        """Stop the node, even if another program started it, and close the session."""
+    def leave(self, error: BaseException | None) -> None:
+        """Stop the node, even if another program started it, and close the session. `error` is the cause."""
         if self.process is None:
             feed = self._live_feed()
             feed.run_command("stop")
             feed.wait_for_disconnect()
         else:
+            self.process.exit_error = error
             self.process.begin_stop(ProgramState.LEFT)
         self.close()
 
@@ -231,8 +232,7 @@ class NodeSession:
                 snapshot = latest.replica.snapshot
             new = Feed(self._finder if self._process is None else self.where, self.address, pid, snapshot)
             new.is_inherited = connect is None
-            if self._process is not None:
-                new.find_moved_node = self._process.find_moved_node
+            new.process = self._process
             feed = self._feeds.setdefault(own_pid, new)
             if feed is new:
                 release_inherited_nodes()

@@ -322,7 +322,7 @@ class Node:
         stopping: then it would send no probe, and its leave record would be lost with the stream.
         """
         peers = zip(self._streams, self._streams.peers(), strict=True)
-        useless = self.local_record.address.host if self._self_check.awaits_remote_request else ""
+        useless = self.local_record.address.host if self._self_check.awaits_admission else ""
         stream_ids = [
             each for each, peer in peers if peer in self.table.native_peers and peer.host != useless
         ]

@@ -35,7 +35,6 @@ class LocalSeedWatch:
     def __init__(self, settings: Settings, *, is_wildcard: bool) -> None:
         self._settings = settings
         self._is_wildcard = is_wildcard
-        self._environment = dict(os.environ)  # the node removes systemd's variables
         self._daemon: Daemon | None = None
         self._new_address: Address | None = None
 
@@ -81,7 +80,7 @@ class LocalSeedWatch:
             if self._daemon is not None and not self._settings.node.data_dir:
                 _keep_tags_and_state(self._daemon, settings)
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP, signal.SIGUSR1, *STOP_SIGNALS})
-        os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], self._environment)
+        os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
 
 
 def _keep_tags_and_state(daemon: Daemon, settings: dict[str, Any]) -> None:

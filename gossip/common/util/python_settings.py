@@ -32,10 +32,11 @@ def read_settings_json(value: str) -> str:
     descriptor = int(value.removeprefix(_PREFIX))
     try:
         os.set_inheritable(descriptor, False)
-        _json_by_descriptor[descriptor] = os.pread(descriptor, os.fstat(descriptor).st_size, 0).decode()
+        lines = os.pread(descriptor, os.fstat(descriptor).st_size, 0).decode().split("\n")
     except OSError as error:
         raise ValueError(error.strerror) from None
-    return _json_by_descriptor[descriptor]
+    _json_by_descriptor[descriptor] = lines[0]
+    return lines[-1]
 
 
 def keep_settings_across_exec() -> None:
@@ -46,11 +47,14 @@ def keep_settings_across_exec() -> None:
 
 @contextmanager
 def edit_settings_across_exec() -> Iterator[dict[str, Any]]:
-    """Yield the settings by section, and keep them with any changes as `keep_settings_across_exec` does."""
+    """Yield the settings by section, and keep them with any changes as `keep_settings_across_exec` does.
+
+    They become the file's last line. The first stays for `inline_settings`, so clients recognise the node.
+    """
     [(descriptor, text)] = _json_by_descriptor.items()
     settings = json.loads(text)
     yield settings
-    os.ftruncate(descriptor, os.pwrite(descriptor, json.dumps(settings).encode(), 0))
+    os.pwrite(descriptor, b"\n" + json.dumps(settings).encode(), os.fstat(descriptor).st_size)
     keep_settings_across_exec()
 
 

@@ -3,7 +3,7 @@
 - No inbound connections: behind a firewall, a node lists every peer but no peer lists it. This is reported
   after a number of rounds in which no peer connected. Peers with TLS connect so rarely that this can be
   chance, so the node first provokes a few probes. It keeps doing so after the report, to notice a repair.
-  Peers on the same host pass any firewall, so they count only once a peer on another host has connected.
+  Peers on the same host pass any firewall, so they count only once a peer on another host has admitted it.
 - Partition: a node without a network sees all peers die. This is reported when several members are lost
   together, no stream is open, and nothing was received recently.
 - Clock skew: peers reject the records of a node whose clock is wrong. This is reported when the clocks in
@@ -62,6 +62,7 @@ class SelfCheck:
         self._settings = settings
         self._saw_inbound = False  # from a peer, since the last round began
         self.has_remote_request = False  # as `_saw_inbound`, but from another IP and since the start
+        self._is_listed_remotely = False
         self._first_rounds = _NO_INBOUND_ROUNDS if is_known else _NO_INBOUND_ROUNDS_NEW
         self._inbound_rounds_left = self._first_rounds
         self._last_traffic_at = -inf
@@ -88,13 +89,18 @@ class SelfCheck:
         """Whether peers have connected recently enough, or there is no native peer that would."""
         if self._inbound_rounds_left > 0 or not self._membership.native_peers:
             return True
-        return self._saw_inbound and not self.awaits_remote_request
+        return self._saw_inbound and not self.awaits_admission
 
     @property
-    def awaits_remote_request(self) -> bool:
-        """Whether there are native peers at other IPs, but no connection has ever come from another IP."""
-        own = self._local_address.host
-        return not self.has_remote_request and any(peer.host != own for peer in self._membership.native_peers)
+    def awaits_admission(self) -> bool:
+        """Whether there are native peers at other IPs, but no sign that any has admitted this node.
+
+        A peer connects in order to admit a new key. But it takes back a known key without connecting, even
+        through a firewall, and then counts on that node's program. Only the peer's table shows that.
+        """
+        if self.has_remote_request or self._is_listed_remotely:
+            return False
+        return any(peer.host != self._local_address.host for peer in self._membership.native_peers)
 
     @property
     def needs_inbound_probe(self) -> bool:
@@ -114,6 +120,10 @@ class SelfCheck:
         if is_news and (is_native or self._membership.has_member_near(client_host)):
             self._saw_inbound = True
             self.has_remote_request |= client_host != self._local_address.host
+
+    def observe_listing(self, peer: Address) -> None:
+        """Record that the table of `peer` has this node's current record."""
+        self._is_listed_remotely |= peer.host != self._local_address.host
 
     def observe_traffic(self, now: float) -> None:
         """Record that something arrived from another host, even if only a refusal."""
@@ -164,7 +174,7 @@ class SelfCheck:
         """
         is_explained = self.is_partitioned and self._inbound_rounds_left > 0
         is_called = self._saw_inbound or has_inbound_streams
-        if self.awaits_remote_request:
+        if self.awaits_admission:
             is_called = False
             self._inbound_rounds_left = min(self._inbound_rounds_left, self._first_rounds)
         if is_called or is_explained:

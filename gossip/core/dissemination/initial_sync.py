@@ -47,6 +47,7 @@ class InitialSync:
         self._membership = membership
         self._table = membership.table
         self._requests = requests
+        self._self_check = self_check
         self._join_schedule = join_schedule
         # A node with saved members need not wait to be found.
         self._has_saved_members = bool(membership.restored)
@@ -63,7 +64,7 @@ class InitialSync:
     def observe_table(self, peer: Address, reply: DecodedReply, now: float) -> None:
         """Note a member's whole table, or all its differences from this node's, after they were merged."""
         if self._table.local_record.line in reply.seen:
-            self.join.observe_listing(peer)
+            self._self_check.observe_listing(peer)
         if self.completeness.is_final and self.join.stage is None:
             return
         for tombstone in self._membership.tombstones:

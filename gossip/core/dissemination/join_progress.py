@@ -28,22 +28,12 @@ class JoinProgress:
         self._membership = membership
         self._join_schedule = join_schedule
         self._self_check = self_check
-        self._is_listed_remotely = False
         self.update()
 
     @property
     def is_unreached(self) -> bool:
-        """Whether this node is no seed and has peers at other IPs, but no sign that any has admitted it.
-
-        A peer connects in order to admit a new key. But it takes back a known key without connecting, even
-        through a firewall, and then counts on that node's program. Only the peer's table shows that.
-        """
-        is_exempt = self._is_listed_remotely or self._join_schedule.may_start_alone
-        return not is_exempt and self._self_check.awaits_remote_request
-
-    def observe_listing(self, peer: Address) -> None:
-        """Note that the table of `peer` has this node's current record."""
-        self._is_listed_remotely |= peer.host != self._membership.table.local_record.address.host
+        """Whether this node is no seed and has peers at other IPs, but no sign that any has admitted it."""
+        return not self._join_schedule.may_start_alone and self._self_check.awaits_admission
 
     @property
     def has_tried_contacts(self) -> bool:

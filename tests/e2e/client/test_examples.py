@@ -154,7 +154,7 @@ def test_the_oldest_runs_the_job_and_its_successor_takes_over(has_begun: bool, i
     take_turn, world, ran = example("nightly").take_turn, World(), list[str]()
     one, two = (world.join(name, tags={"role": "worker"}) for name in ("one", "two"))
 
-    def take_turns(period: int, *workers: Cluster) -> None:
+    def take_turns(period: float, *workers: Cluster) -> None:
         for worker in workers * 2:
             take_turn(worker, 0, period, lambda worker=worker: ran.append(worker.me.name))
 
@@ -172,6 +172,7 @@ def test_the_oldest_runs_the_job_and_its_successor_takes_over(has_begun: bool, i
         take_turns(1, two)
         assert ran == ["one"]
     take_turns(2, two)
+    take_turns(1.5, two)  # the schedule has changed, and its last job was due earlier
     assert ran == ["one", "two"]
 
 

@@ -1,6 +1,7 @@
 """What a program's node keeps across a restart, and how commands and other programs find a host's node."""
 
 import os
+import socket
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -86,6 +87,29 @@ def test_each_forked_child_is_warned_once_by_oldest():
         [sys.executable, "-c", program], env=env, capture_output=True, text=True, check=True
     )
     assert done.stderr.count("same answer from oldest()") == 2
+
+
+def test_a_child_that_is_forked_before_the_node_is_up_finds_it(host):
+    program = """if True:
+        import os, sys
+        from gossip import Cluster
+        cluster = Cluster(sys.argv[1], wait=False)
+        if not os.fork():
+            cluster.wait_for(2, timeout_s=200)
+            os._exit(0)
+        sys.exit(os.wait()[1] != 0)
+    """
+    env = os.environ | {"PYTHONPATH": str(ROOT)}
+    assert subprocess.run([sys.executable, "-c", program, host.address], env=env).returncode == 0
+
+
+def test_a_programs_node_leaves_systemd_to_the_program(monkeypatch):
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        manager.bind(name := f"\0gossipd-test-{os.getpid()}")
+        monkeypatch.setenv("NOTIFY_SOCKET", f"@{name[1:]}")
+        Cluster().close()
+        with pytest.raises(BlockingIOError):
+            manager.recv(100, socket.MSG_DONTWAIT)
 
 
 def test_pythons_values_reach_the_node_as_from_a_file(tmp_path, socket_path):

@@ -136,10 +136,11 @@ def test_a_failed_program_on_any_port_is_awaited_only_by_name(
     assert observer.wait_for_verdict(program) == verdict
 
 
-def test_a_named_program_that_calls_leave_is_not_awaited(observer: Observer, join: Join) -> None:
+@pytest.mark.parametrize(("work", "verdict"), [("pass", "final"), ("1 / 0", "awaited")])
+def test_a_named_program_that_calls_leave_is_awaited_only_if_it_fails(observer, join, work, verdict) -> None:
     program = join(name="report")
-    program.finish("cluster.leave()")
-    assert observer.wait_for_verdict(program) == "final"
+    program.finish(f"exec('try: {work}\\nfinally: cluster.leave()')")
+    assert observer.wait_for_verdict(program) == verdict
 
 
 def test_a_killed_program_is_dead(observer: Observer, join: Join) -> None:

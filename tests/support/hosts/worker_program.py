@@ -15,6 +15,7 @@ if __name__ == "__main__":
         cluster.set_tags(late="tag")
         cluster.set_state(7)
         while True:
+            cluster.set_tags(role="worker")  # commands must survive a move of the node too
             me = cluster.me
             view = {
                 "address": me.address,
