@@ -8,10 +8,12 @@ logrotate gives its archives the same names. So the hidden file `.NAME.rotated`,
 archives that a node has made, newest first, and only those are ever deleted. Older numbered files just move
 up, which keeps the order. But once another program has made a new `PATH.1`, the numbers are left to it, and
 the node continues with `PATH.gossipd.1`. In one shared series, the node would push logrotate's archives past
-the only number that logrotate deletes, and they would pile up.
+the only number that logrotate deletes, and they would pile up. With `compress`, logrotate leaves only
+`PATH.1.gz`, and overwrites a `PATH.1` without a word, so such a file shows that the numbers are taken too.
 """
 
 import fcntl
+import glob
 import hashlib
 import os
 import re
@@ -104,7 +106,9 @@ def rotate_files(path: Path, fd: int, limits: LogSettings) -> None:
                 _copy_permissions(fd, file.fileno())
     series = str(path)
     newest = Path(f"{path}.1")
-    if recorded and newest.exists() and newest not in retained:
+    if any(path.parent.glob(f"{glob.escape(path.name)}.1.*")):
+        series += ".gossipd"
+    elif recorded and newest.exists() and newest not in retained:
         # An operator may have emptied the last archive, or a release without a ledger may have made another.
         # If logrotate has archived an empty log instead, the last archive still exists under another number.
         is_emptied = _is_blank(newest) and not _find_archives(path, recorded[1:2])

@@ -144,6 +144,13 @@ def test_an_empty_archive_of_logrotate_keeps_its_number(path: Path) -> None:
     assert sorted(each.name for each in path.parent.glob("log.*")) == ["log.1", "log.2", "log.gossipd.1"]
 
 
+def test_a_compressed_archive_of_logrotate_shows_that_it_would_overwrite_the_first_number(path: Path) -> None:
+    path.with_name("log.1.gz").write_bytes(b"older")
+    for number in range(3):
+        fill_and_rotate(path, number)
+    assert read_first_words(path) == {"log.1.gz": b"older", "log.gossipd.1": b"2", "log.gossipd.2": b"1"}
+
+
 def read_first_words(path: Path) -> dict[str, bytes]:
     return {each.name: each.read_bytes().split()[0] for each in path.parent.glob("log.*")}
 
