@@ -14,6 +14,8 @@ _NOT_FOUND_MAX_S: Final = 86_400.0
 # of its length. The long pauses of a deleted webhook thus outlast the quiet time between two incidents.
 _MEMORY_S: Final = 3600.0
 _MEMORY_PAUSES: Final = 200
+# If an alert becomes obsolete during a short outage, nothing tests the receiver again, perhaps for months.
+_FAULT_AFTER_S: Final = 20.0
 
 
 class ReceiverBackoff:
@@ -22,6 +24,7 @@ class ReceiverBackoff:
     def __init__(self) -> None:
         self.fault = ""  # why an alert has failed, unless some node has delivered one since
         self._delivered_at = -inf
+        self._first_failed_at = -inf  # since the last delivery
         self._failed_at = -inf
         self.rate_limited_until = -inf
         self._not_found_at = -inf
@@ -51,9 +54,17 @@ class ReceiverBackoff:
         if at >= self._failed_at:
             self.fault = ""
 
-    def record_failure(self, began: float, why: str, *, is_certain: bool) -> None:
-        """Note a failed attempt of this node. Unless `is_certain`, only the second in a row is a fault."""
-        is_repeated = self._failed_at > self._delivered_at
-        self._failed_at = began
-        if began > self._delivered_at and (is_certain or is_repeated):
+    def record_failure(self, began: float, why: str, *, is_not_found: bool) -> None:
+        """Note a failed attempt of this node. It is a fault if attempts keep failing, or find no webhook."""
+        if began <= self._delivered_at:
+            return
+        if self._first_failed_at <= self._delivered_at:
+            self._first_failed_at = began
+        elif is_not_found or began - self._first_failed_at >= _FAULT_AFTER_S:
             self.fault = why
+        self._failed_at = began
+
+    def forget_failures(self) -> None:
+        """Assume that the receiver works again."""
+        self.fault = ""
+        self._first_failed_at = -inf

@@ -316,7 +316,7 @@ class Notifier:
             outbox.failure = ""
             outbox.backoff.forget_not_found()
             if outbox.receiver not in awaited:  # or else the waiting alert will test the receiver
-                outbox.backoff.fault = ""
+                outbox.backoff.forget_failures()
 
     def finish(self, within_s: float) -> None:
         """Wait up to `within_s`, and at most `SEND_S`, for alerts in flight and their claims; then close."""
@@ -596,8 +596,8 @@ class _Outbox:
         self.failure = str(error)
         # A partitioned node reaches no receiver. Otherwise each would get an alert about the others later.
         if isinstance(error, Refused) or self.scheduler.incidents.isolated_at < self._polled_at:
-            is_certain = not (isinstance(error, MaybeDelivered) or error.retry_after_s)
-            self.backoff.record_failure(self._polled_at, self.failure, is_certain=is_certain)
+            is_not_found = isinstance(error, ReceiverNotFound)
+            self.backoff.record_failure(self._polled_at, self.failure, is_not_found=is_not_found)
         if isinstance(error, ReceiverNotFound):
             pause_s = self.backoff.record_not_found(time.monotonic())
             self.failure += f"; paused for {format_duration(pause_s)}, or until a reload"

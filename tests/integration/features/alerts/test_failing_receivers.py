@@ -25,7 +25,7 @@ def list_problems(site):
 def test_only_the_other_receiver_gets_the_alert(site):
     site.refusing.add(PAGER)
     site.fail(2, shop="HTTP 500")
-    site.wait(40)
+    site.wait(60)
     (problem,) = set(list_problems(site))
     assert problem.startswith("gossipd:receiver:https://hooks.example.org") and "secret" not in problem
     announce(site, 1, problem)
@@ -40,6 +40,18 @@ def test_only_the_other_receiver_gets_the_alert(site):
     site.wait(100)
     assert site.received == {CHAT: ["lost", "lost", "back"], PAGER: ["lost"]}
     assert sum("the receiver" in text for text in site.chat()) == 2
+
+
+def test_a_short_outage_is_no_problem_even_if_nothing_tests_the_receiver_again(site):
+    site.refusing.add(PAGER)
+    site.fail(2, shop="HTTP 500")
+    site.wait(15)
+    assert site.received == {CHAT: ["lost"]}
+    assert list_problems(site) == []
+    site.refusing.clear()
+    site.stop(2)  # ends the incident before a retry
+    site.wait(100)
+    assert list_problems(site) == []
 
 
 @pytest.mark.parametrize("sender", [1, 2, 3])
@@ -76,7 +88,7 @@ def test_a_reload_ends_the_problem_only_if_no_alert_is_waiting(site):
     notifier = site.nodes[site.address(1)].notifier
     site.refusing.add(PAGER)
     site.fail(2, shop="HTTP 500")
-    site.wait(40)
+    site.wait(60)
     notifier.clear_failures()
     assert notifier.unserved_receivers()
     site.stop(2)
@@ -88,7 +100,7 @@ def test_a_reload_ends_the_problem_only_if_no_alert_is_waiting(site):
 def test_a_corrected_url_ends_the_problem(site):
     site.refusing.add(PAGER)
     site.fail(2, shop="HTTP 500")
-    site.wait(40)
+    site.wait(60)
     assert list_problems(site)
     for number in (1, 2, 3):
         site.set_receivers(number, CHAT, f"{PAGER}-2")
