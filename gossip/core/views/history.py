@@ -99,16 +99,20 @@ class History:
         self._add(replace(entry, displaced_as=member.name) if isinstance(member, DisplacedHost) else entry)
 
     def append_command(self, event: ev.UserCommand, at: float) -> None:
-        """Add to `commands`. A user's frequent command, such as `tags`, displaces only its own entries."""
-        kept = [each for each in self.commands[-MAX_HISTORY_ENTRIES:] if each.at >= at - DAY_S]
-        key = (event.command, event.user, event.sudo_user)
-        similar = [each for each in kept if (each.detail.partition(" ")[0], each.user, each.sudo_user) == key]
-        if len(similar) >= _MAX_SIMILAR_COMMANDS:
-            kept.remove(similar[0])
+        """Add to `commands`. A frequent command, such as `tags load=N`, displaces only its own entries."""
         line = printable(f"{event.command} {event.arguments}".strip(), _DETAIL_MAX)
         detail = line if event.outcome == "ok" else f"{line} ({event.outcome})"
         new = HistoryEntry(at, "command", self._own, self._get_name(self._own), detail)
-        self.commands = [*kept, replace(new, user=event.user, sudo_user=event.sudo_user)]
+        new = replace(new, user=event.user, sudo_user=event.sudo_user)
+        recent = [each for each in self.commands if each.at >= at - DAY_S]
+        key = _identify_command(new)
+        repeats = [each for each in recent if _identify_command(each) == key]
+        if len(repeats) >= _MAX_SIMILAR_COMMANDS:
+            recent.remove(repeats[0])
+        elif len(recent) >= MAX_HISTORY_ENTRIES:
+            names = [each.detail.partition(" ")[0] for each in recent]
+            del recent[names.index(max(dict.fromkeys(names), key=names.count))]
+        self.commands = [*recent, new]
 
     def handle_event(self, event: ev.Event, at: float) -> None:
         """Add the entry, if any, for a change or an event that occurred at the Unix time `at`."""
@@ -422,3 +426,8 @@ def _describe_changes(old_name: str, name: str, old: Mapping[str, str], new: Map
             text = (now if what == _NAME else f"{what} {now}") if now else f"no {what} any more"
             changed.append(f"{text}, before {was}" if was and now else text)
     return printable("; ".join(changed), _DETAIL_MAX)
+
+
+def _identify_command(entry: HistoryEntry) -> object:
+    """Return what the repeats of a command share: the user, and the words without assigned values."""
+    return entry.user, entry.sudo_user, [word.partition("=")[0] for word in entry.detail.split()]

@@ -96,4 +96,6 @@ def _withhold_values(node: NodeApi, spec: Command, args: list[str], outcome: Out
     if spec.takes_toml and outcome == "ok":
         key = find_owning_key(name)
         return [f"{key}={format_setting(get_setting_value(node.config.current, key))}"]
+    if outcome != "ok" and not re.fullmatch(r"[\w.-]*", name):  # the name was forgotten, so this is the text
+        return ["…"]
     return [name, "…"] if text else [name]

@@ -105,6 +105,7 @@ def test_a_refusal_names_the_kernels_user_whatever_the_client_claims(
         ("event deploy Zq7", "event deploy …"),
         ("event 'deploy Zq7'", "event deploy …"),
         ("event deploy Zq7 --tag role=none", "event deploy … --tag role=none"),
+        ("event deploy:Zq7/x", "event …"),
         ("ask load Zq7 --to web-1", "ask load … --to web-1"),
         ("set checks.a exec:true -x Zq7", "set checks.a=exec:true …"),
         ('set checks.a={ run = "exec:true Zq7" }', "set checks.a=run=exec:true …"),
@@ -128,10 +129,14 @@ def test_a_command_whose_user_does_not_wait_is_recorded(node: RunningDaemon) -> 
 
 def test_a_programs_commands_do_not_displace_a_drain(node: RunningDaemon) -> None:
     shell = LocalShell(node.daemon)
-    for line in ["drain", *(f"tags load={load}" for load in range(30))]:
+    for line in ["drain", "tags role=db", *(f"tags load={load}" for load in range(30))]:
         shell.run(line)
     lines = [row["what"].partition(": ")[2] for row in read_history(node)]
-    assert lines == ["drain", *(f"tags load={load}" for load in range(20, 30))]
+    assert lines == ["drain", "tags role=db", *(f"tags load={load}" for load in range(20, 30))]
+    for number in range(600):
+        shell.run(f"tags job{number}=")
+    lines = [row["what"].partition(": ")[2] for row in read_history(node)]
+    assert (lines[0], len(lines)) == ("drain", 500)
 
 
 def test_commands_survive_a_restart_apart_from_the_public_history(start: StartDaemon, tmp_path: Path) -> None:

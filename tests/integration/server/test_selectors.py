@@ -17,6 +17,7 @@ from gossip.common.presentation.member_text import Label, format_label
 from gossip.common.presentation.phrases import format_tombstone_counts
 from gossip.common.usage.selector import parse_selector
 from gossip.core.text import escape_for_chat
+from gossip.core.views.history import History
 from gossip.core.views.models import HistoryEntry
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.record import matches_tags
@@ -60,9 +61,13 @@ def members(words):
     return list_names(build_node(), f"members {words}")
 
 
+def set_history(node, entries):
+    node.history = History(HOSTS[0].entry.address, lambda _: None, 0.0, entries)
+
+
 def build_node_with_history():
     node = build_node()
-    node.history = [HistoryEntry(0, "joined", host.entry.address, host.name) for host in HOSTS]
+    set_history(node, [HistoryEntry(0, "joined", host.entry.address, host.name) for host in HOSTS])
     return node
 
 
@@ -334,7 +339,7 @@ def test_only_a_whole_name_takes_the_place_of_a_state():
 )
 def test_a_question_about_health_never_passes_for_an_unknown_host(known, unknown, conditions, position):
     node = build_node_with_states()
-    node.history = [HistoryEntry(0, "dead", host.entry.address, host.name) for host in HOSTS_IN_STATES]
+    set_history(node, [HistoryEntry(0, "dead", host.entry.address, host.name) for host in HOSTS_IN_STATES])
 
     follows_state = not STATE_WORDS.isdisjoint(conditions[:position])
     is_about_trouble = HEALTHY_WORDS.isdisjoint(conditions) and (follows_state or "http" in conditions)
@@ -458,10 +463,15 @@ def test_the_name_option_waits_for_exactly_one_host():
 
 def test_history_takes_states_as_alternatives():
     node = build_node()
-    node.history = [
-        HistoryEntry(0, kind, host.entry.address, host.name, failing={"http": ""} if kind == "ill" else {})
-        for kind, host in zip(["joined", "dead", "left", "ill"], HOSTS, strict=True)
-    ]
+    set_history(
+        node,
+        [
+            HistoryEntry(
+                0, kind, host.entry.address, host.name, failing={"http": ""} if kind == "ill" else {}
+            )
+            for kind, host in zip(["joined", "dead", "left", "ill"], HOSTS, strict=True)
+        ],
+    )
     assert list_names(node, "history dead left") == "web-1 web-2"
     assert list_names(node, "history unhealthy") == "db-1"
     assert "no changes that match" in run_command(node, "history cache dead").lines[0]
@@ -500,7 +510,7 @@ def test_watch_searches_the_text_of_rows_if_unknown_words_select_nobody():
 @pytest.mark.parametrize("options", ["", "--json"])
 def test_an_unknown_word_that_empties_the_history_is_reported(options):
     node = build_node()
-    node.history = [HistoryEntry(0, "dead", HOSTS[1].entry.address, "web-1", detail="refused")]
+    set_history(node, [HistoryEntry(0, "dead", HOSTS[1].entry.address, "web-1", detail="refused")])
 
     def warn(words):
         return run_command(node, f"history {words} {options}").warning

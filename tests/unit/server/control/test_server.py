@@ -47,7 +47,14 @@ def test_documented_session(serve: ControlFactory) -> None:
     own = {"pid": os.getpid(), "folder": os.getcwd(), "name": "", "keeps_history": True}
     own |= {"cluster": "", "secrets": [], "data_dir": "", "launch": client.hello["launch"]}
     own |= {"takes_sudo_user": True}
-    assert client.hello == {"is": "hello", "node": str(OWN), "version": 1, "takes_reports": True, **own}
+    assert client.hello == {
+        "is": "hello",
+        "node": str(OWN),
+        "version": 1,
+        "takes_reports": True,
+        "is_program": False,
+        **own,
+    }
     outcome: dict[str, Any] = {"is": "outcome", "id": 1, "ok": True, "stop": False, "is_misuse": False}
     outcome |= {"opens": "", "kinds": {}}
     assert client.run("state 7") == {**outcome, "lines": [f"{OWN} --> 7"]}
