@@ -26,7 +26,6 @@ _CHUNK_BYTES = 65_536
 _MESSAGE_MAX_BYTES = 64 * 1024 * 1024  # enough for over 100,000 members
 type ControlMessage = dict[str, Any]
 _FINAL_RESPONSES = ("outcome", "offers", "files", "picture", "problem")  # message types that end a request
-LIVE_STATUSES = ("ok", "suspect")  # values of a row's `status` that mean a current member
 
 
 class InvalidRequestError(SocketError):

@@ -11,12 +11,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from math import inf
 
-from gossip.common.control.client import LIVE_STATUSES
 from gossip.common.control.host_names import hostname_for_address, list_aliases
 from gossip.common.control.rows import ClusterView, MemberRow
 from gossip.core.views.check_rules import is_failing
 from gossip.core.views.selection import (
     AVAILABLE,
+    LIVE_STATUSES,
     Availability,
     Fallback,
     Policy,

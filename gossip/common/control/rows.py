@@ -8,8 +8,7 @@ the library must not import that.
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from gossip.common.control.client import LIVE_STATUSES
-from gossip.core.views.selection import Fallback, Policy, read_policy
+from gossip.core.views.selection import LIVE_STATUSES, Fallback, Policy, read_policy
 
 _DEFAULT_POLICY: Final = Policy()
 

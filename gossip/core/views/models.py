@@ -19,6 +19,7 @@ from gossip.core.membership.tombstones import TombstoneStatus
 from gossip.core.views.check_rules import is_only_starting
 from gossip.core.views.provenance import ProvenanceEntry
 from gossip.core.views.selection import (
+    LIVE_STATUSES,
     Availability,
     Fallback,
     Policy,
@@ -157,7 +158,7 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     @property
     def tombstone_status(self) -> TombstoneStatus | None:
         """Why the node is no longer a member, or None for a current member."""
-        return None if self.status in ("ok", "suspect") else cast(TombstoneStatus, self.status)
+        return None if self.status in LIVE_STATUSES else cast(TombstoneStatus, self.status)
 
 
 class NodeStatus(Struct, frozen=True):

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
     from gossip.core.settings import FailOpen
 
+LIVE_STATUSES: Final = ("ok", "suspect")  # values of `status` that mean a current member
 DEPARTED_S: Final = 10.0  # how long a member that left may still be returned; enough to restart gossipd
 _ROLE_TAG: Final = "role"
 _METRICS_TAG: Final = "metrics"  # the port that Prometheus scrapes, in the samples
@@ -360,7 +361,7 @@ class Condition(CheckReport[Check], Protocol):
 
 def is_present(view: Condition) -> bool:
     """Return whether a host exists for queries by tag or name: a member, presumed, or only just gone."""
-    return view.status in ("ok", "suspect") or bool(view.presumed) or find_departure_left_s(view) > 0
+    return view.status in LIVE_STATUSES or bool(view.presumed) or find_departure_left_s(view) > 0
 
 
 def is_monitored(view: Condition) -> bool:
@@ -368,7 +369,7 @@ def is_monitored(view: Condition) -> bool:
     if view.status == "dead":
         may_be_retired = view.unconfirmed and not view.presumed
         return not (view.displaced or may_be_retired)
-    return view.status in ("ok", "suspect") or (bool(view.expected_back) and not view.displaced)
+    return view.status in LIVE_STATUSES or (bool(view.expected_back) and not view.displaced)
 
 
 def is_in_catalog(view: Condition) -> bool:
@@ -401,7 +402,7 @@ def find_availability(view: Condition) -> Availability:
             is_restart=bool(view.restarted),
             is_presumed_healthy=view.presumed == "healthy",
         )
-    if view.unconfirmed or view.status not in ("ok", "suspect"):
+    if view.unconfirmed or view.status not in LIVE_STATUSES:
         # An instance that a fallback check lists keeps these, because a further filter may name one.
         scopes = view.failed_scopes if view.fallback else ()
         return Availability(Tier.EXCLUDED, tuple(Impairment(Tier.EXCLUDED, scope) for scope in scopes or ()))

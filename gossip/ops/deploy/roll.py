@@ -19,7 +19,6 @@ from functools import partial
 from itertools import product, takewhile
 from typing import Final
 
-from gossip.common.control.client import LIVE_STATUSES
 from gossip.common.control.members import TemplateMember
 from gossip.common.control.rows import ClusterView
 from gossip.common.control.sockets import SocketError
@@ -31,7 +30,7 @@ from gossip.common.util.long_cells import fit_to_terminal
 from gossip.common.util.terminal import print_error, print_note
 from gossip.common.util.typos import find_filter_typo
 from gossip.core.text import printable
-from gossip.core.views.selection import build_query
+from gossip.core.views.selection import LIVE_STATUSES, build_query
 from gossip.core.wire.address import Address
 from gossip.ops.deploy import DeployError, roll_report
 from gossip.ops.deploy.fleet import WORKERS_MAX, Fleet, print_or_discard

@@ -7,12 +7,19 @@ from dataclasses import replace
 from shlex import quote
 from typing import Final
 
-from gossip.common.control.client import LIVE_STATUSES
 from gossip.common.control.members import TemplateMember, members_from_view
 from gossip.common.control.rows import ClusterView
 from gossip.common.presentation.member_text import join_with_and
 from gossip.common.usage.selector import Selector
-from gossip.core.views.selection import AVAILABLE, Policy, Service, find_unserved, list_services, select
+from gossip.core.views.selection import (
+    AVAILABLE,
+    LIVE_STATUSES,
+    Policy,
+    Service,
+    find_unserved,
+    list_services,
+    select,
+)
 from gossip.core.views.services import list_instances, select_instances
 
 DRAIN_REASON: Final = "gossipd roll"  # `roll` undrains only hosts drained with this reason

@@ -6,11 +6,11 @@ import re
 import shlex
 from collections.abc import Mapping, Sequence
 
-from gossip.common.control.client import LIVE_STATUSES
 from gossip.common.control.members import TemplateMember
 from gossip.common.presentation.member_text import join_with_and
 from gossip.common.usage.selector import Selector
 from gossip.common.util.tables import align_columns
+from gossip.core.views.selection import LIVE_STATUSES
 from gossip.ops.deploy.roll_host import HostUpdate
 from gossip.ops.deploy.roll_options import format_command_for
 from gossip.ops.deploy.roll_plan import DRAIN_REASON, describe_outage, order_by_rack, select_members

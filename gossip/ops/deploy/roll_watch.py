@@ -8,9 +8,9 @@ from contextlib import contextmanager, suppress
 from threading import Event, Lock
 from typing import Final
 
-from gossip.common.control.client import LIVE_STATUSES
 from gossip.common.control.members import TemplateMember
 from gossip.common.control.rows import read_view
+from gossip.core.views.selection import LIVE_STATUSES
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.roll_host import HostUpdate, RollControl, describe_timeout
 from gossip.ops.deploy.roll_plan import describe_outage, keep_fallback, read_members

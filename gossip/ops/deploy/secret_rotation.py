@@ -32,13 +32,13 @@ from gossip.common.config.secret_file import (
     parse_secrets,
     rotation_step_number,
 )
-from gossip.common.control.client import LIVE_STATUSES
 from gossip.common.control.members import TemplateMember, members_from_view
 from gossip.common.util.formatting import abbreviate
 from gossip.common.util.paths import expand_path
 from gossip.common.util.terminal import keep_output_after_interrupt, print_lines
 from gossip.common.util.text_file import SECRET_MAX, UnreadableError, read_text
 from gossip.core.text import format_count
+from gossip.core.views.selection import LIVE_STATUSES
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.bootstrap import hash_secret, replace_file
 from gossip.ops.deploy.fleet import Fleet

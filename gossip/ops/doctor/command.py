@@ -32,7 +32,7 @@ from gossip.common.config.loader import (
     with_values,
 )
 from gossip.common.config.sinks import needs_spool
-from gossip.common.control.client import LIVE_STATUSES, ControlClient, InvalidRequestError, run_json_command
+from gossip.common.control.client import ControlClient, InvalidRequestError, run_json_command
 from gossip.common.control.progress import progress_note
 from gossip.common.control.sockets import SocketError
 from gossip.common.control.targets import AmbiguousNodeError, connect_to_node
@@ -48,6 +48,7 @@ from gossip.core.settings import Settings, diff_settings
 from gossip.core.text import format_count, printable
 from gossip.core.views.inspection import LineSubject, inspect_table
 from gossip.core.views.models import MemberView
+from gossip.core.views.selection import LIVE_STATUSES
 from gossip.core.wire.address import Address
 from gossip.core.wire.legacy_table import EntryRules
 from gossip.core.wire.messages import ASK, parse_ack, parse_cluster_name

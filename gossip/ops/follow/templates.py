@@ -22,7 +22,6 @@ from traceback import extract_tb
 import jinja2
 from jinja2.loaders import split_template_path
 
-from gossip.common.control.client import LIVE_STATUSES
 from gossip.common.control.members import TemplateMember, list_former, members_from_view
 from gossip.common.control.rows import ClusterView
 from gossip.common.usage.selector import Selector, SelectorError, parse_selector
@@ -32,7 +31,7 @@ from gossip.common.util.terminal import print_note
 from gossip.common.util.text_file import TEMPLATE_MAX, UnreadableError, read_text
 from gossip.common.util.typos import find_filter_typo
 from gossip.core.text import normalize_text, printable
-from gossip.core.views.selection import Policy, Query, Tier, select
+from gossip.core.views.selection import LIVE_STATUSES, Policy, Query, Tier, select
 from gossip.core.wire.address import Address, parse_port
 from gossip.ops.follow import OUTPUT_MAX, FollowError
 

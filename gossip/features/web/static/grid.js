@@ -1,4 +1,5 @@
 // The belief matrix: a row for each node that has a log, and a column for each known node.
+import { LIVE_STATUSES } from "./state.js";
 import { theme } from "./theme.js";
 
 const CELL_MAX = 26;
@@ -44,7 +45,7 @@ function drawCell(ctx, state, believer, subject, x, y, cell, colours) {
   const inner = cell > 5 ? cell - 1 : cell;
   const own = believer === subject;
   const belief = own ? { state: subject.state, status: "ok" } : believer.beliefs.get(subject.address);
-  const isRemoved = !["ok", "suspect"].includes(belief.status);
+  const isRemoved = !LIVE_STATUSES.includes(belief.status);
   ctx.fillStyle = verdict === "wrong" ? colours.wrong : isRemoved ? colours.line : colours.states[belief.state] ?? colours.line;
   ctx.globalAlpha = verdict === "late" ? 0.45 : 1;
   ctx.fillRect(x, y, inner, inner);

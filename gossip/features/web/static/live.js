@@ -7,7 +7,7 @@ import { Timeline, describeEntry } from "./timeline.js";
 import { LivePlayer } from "./live_player.js";
 import { ReplayPlayer } from "./replay_player.js";
 import { draw, drawMember, nodeAt, nodesInOrder, innerDiameter } from "./ring.js";
-import { MEMBER_STATUSES, visible } from "./state.js";
+import { LIVE_STATUSES, MEMBER_STATUSES, visible } from "./state.js";
 import { theme } from "./theme.js";
 import { utc } from "./time.js";
 
@@ -376,7 +376,7 @@ function describeBelief({ believer, subject }) {
   const verdict = { right: "correct", late: "out of date", wrong: "wrong" }[state.verdict(believer, subject)];
   if (believer === subject) return `${state.label(believer)} itself is in state ${believer.state}`;
   if (!belief) return `${state.label(believer)} has no entry for ${state.label(subject)}`;
-  const what = ["ok", "suspect"].includes(belief.status) ? `is in state ${belief.state}` : `is ${belief.status}`;
+  const what = LIVE_STATUSES.includes(belief.status) ? `is in state ${belief.state}` : `is ${belief.status}`;
   return `${state.label(believer)} believes that ${state.label(subject)} ${what}: ${verdict}`;
 }
 

@@ -19,6 +19,8 @@ import { parseTimestamp } from "./time.js";
 
 const BANS = new Set(["misbehaving", "blocked"]);
 const REMOVED = new Set(["dead", "left", "unreachable", ...BANS]);
+/** The statuses of a belief that a node is a member. */
+export const LIVE_STATUSES = ["ok", "suspect"];
 /** The statuses in `State.appearance` of a node that is a member. */
 export const MEMBER_STATUSES = ["ok", "unhealthy", "starting", "drained", "suspect", "liar", "distrusted"];
 const SIGNED = "signed, through ";
@@ -195,7 +197,7 @@ export class State {
     const isWitness = (one) => one.runs && !one.strategy;
     const isBanned = [...node.bannedBy].some(isWitness);
     if (node.strategy !== null) {
-      const isFooled = (one) => isWitness(one) && ["ok", "suspect"].includes(one.beliefs.get(node.address)?.status);
+      const isFooled = (one) => isWitness(one) && LIVE_STATUSES.includes(one.beliefs.get(node.address)?.status);
       return isBanned && ![...this.nodes.values()].some(isFooled) ? "misbehaving" : "liar";
     }
     if (isBanned) return "misbehaving";
