@@ -3,6 +3,7 @@
 import os
 from collections.abc import Callable, Sequence
 from time import monotonic
+from typing import assert_never
 from urllib.parse import urlsplit
 
 from gevent import Timeout
@@ -42,18 +43,31 @@ def run_check(
     `tcp://` is half-open (see `connect_to_any`), because MySQL counts connections without a login.
     Raises SpawnResourceError if a local resource, such as file descriptors, is exhausted.
     """
-    if check.kind == "exec":
-        return _run_exec_check(check.program, timeout_s, on_remark, warn_exit)
     progress = Progress(timeout_s)
+    match check.kind:
+        case "exec":
+            return _run_exec_check(check.program, timeout_s, on_remark, warn_exit)
+        case "tcp":
+            return _run_request(lambda: _connect(check.target, progress, is_half_open), progress, timeout_s)
+        case "http" | "https":
+            request = HttpCheck(check, monotonic() + _BODY_TIME_SHARE * timeout_s, progress)
+            return _run_request(lambda: request.run(on_remark), progress, timeout_s)
+        case "follow":
+            raise ValueError("a follow: check runs nothing; `FollowReports` has its result")
+        case _:
+            assert_never(check.kind)
+
+
+def _connect(address: str, progress: Progress, is_half_open: bool) -> None:
+    host, _, port = address.rpartition(":")
+    connect_to_any(progress.look_up(host.strip("[]"), int(port)), is_half_open=is_half_open).close()
+
+
+def _run_request(attempt: Callable[[], str | None], progress: Progress, timeout_s: float) -> str | None:
+    """Return the result of `attempt`, or the reason for its timeout or network error."""
     try:
         with Timeout(timeout_s):
-            if check.kind == "tcp":
-                host, _, port = check.target.rpartition(":")
-                addresses = progress.look_up(host.strip("[]"), int(port))
-                connect_to_any(addresses, is_half_open=is_half_open).close()
-                return None
-            body_deadline = monotonic() + _BODY_TIME_SHARE * timeout_s
-            return HttpCheck(check, body_deadline, progress).run(on_remark)
+            return attempt()
     except Timeout:
         if not progress.has_addresses:
             return f"the name lookup took longer than {timeout_s:g} s"
