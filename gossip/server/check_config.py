@@ -24,6 +24,7 @@ from gossip.common.config.loader import (
 from gossip.core.events import Event
 from gossip.core.redaction import format_setting
 from gossip.core.settings import Settings, as_check_table, diff_settings
+from gossip.core.views.fallback import read_declared_checks
 from gossip.core.wire.address import DEFAULT_PORT, Address
 from gossip.core.wire.binding import Binding
 from gossip.server.problems.security import find_exposed_keys, find_security_problems
@@ -151,9 +152,8 @@ def find_tls_faults(
 def _describe_host_headers(settings: Settings) -> Iterator[str]:
     """Yield a note for each HTTP check whose Host header omits the port to which it connects."""
     specs = {f"checks.{key}": parse_check(as_check_table(it)["run"]) for key, it in settings.checks.items()}
-    for key, service in settings.services.items():
-        if url := service.get("fallback_check"):
-            specs[f"services.{key}.fallback_check"] = parse_fallback_check(url, _ANY_ADDRESS)
+    for key, url in read_declared_checks(settings).items():
+        specs[f"services.{key}.fallback_check"] = parse_fallback_check(url, _ANY_ADDRESS)
     for key, spec in specs.items():
         name = spec.server_name
         if name and not urlsplit(f"//{name}").port and urlsplit(spec.target).port not in (None, 80, 443):

@@ -23,6 +23,7 @@ from gossip.core.detection.flapping import STABLE_S
 from gossip.core.effects import Instant
 from gossip.core.host import HostId, address_of
 from gossip.core.settings import LiveSettings
+from gossip.core.views.fallback import read_declared_checks
 from gossip.core.views.models import MemberView
 from gossip.core.views.selection import DEPARTED_S, Query, Service, is_discoverable, is_in_catalog
 from gossip.core.views.services import list_instances
@@ -82,6 +83,7 @@ class Directory:
         self._answers: dict[Hashable, tuple[object, int, Any]] = {}  # revision, size, answer; idlest first
         self._answer_bytes = 0
         self.settings = settings.current
+        self._declared_checks = read_declared_checks(self.settings)
         self._reindex()
 
     def _reindex(self) -> None:
@@ -125,7 +127,7 @@ class Directory:
         topic = (Index.SERVICE, service.name)
         if not self.revision_of(topic):
             return report_empty_service(service, self.list_hosts((Index.FORMER, service.name)))
-        is_declared = bool(self.settings.services.get(service.name, {}).get("fallback_check"))
+        is_declared = service.name in self._declared_checks
         return self.remember(
             (service, is_declared),
             self.revision_of(topic),
@@ -203,6 +205,7 @@ class Directory:
         if (self.policy, self.settings.notify) != (self._views.policy, self._live.current.notify):
             self._reindex()
         self.settings = self._live.current
+        self._declared_checks = read_declared_checks(self.settings)
         self._answers.clear()
         self._answer_bytes = 0
         while self._flags:

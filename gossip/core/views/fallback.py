@@ -20,9 +20,10 @@ from msgspec.structs import replace
 
 from gossip.core.membership.bindings import find_certified
 from gossip.core.peers import Member, Tombstone
+from gossip.core.settings import Settings
 from gossip.core.states import MemberState
 from gossip.core.views.models import FailedFallback, MemberView
-from gossip.core.views.selection import DEPARTED_S, Query, Service, Tier
+from gossip.core.views.selection import DEPARTED_S, Query, Service, Tier, read_services
 from gossip.core.wire.address import Address
 from gossip.core.wire.health_tags import HealthFailure
 
@@ -47,12 +48,22 @@ class FallbackFailure(Struct, frozen=True):
     reason: str
 
 
+def list_checked_services(settings: Settings) -> list[Service]:
+    """Return the services that have a fallback check, declared or by default: those with a port."""
+    return [service for service in read_services(settings.services) if service.port_tags]
+
+
+def read_declared_checks(settings: Settings) -> dict[str, str]:
+    """Return each `fallback_check` by its service's name. Any other service has at most the default check."""
+    return {name: url for name, table in settings.services.items() if (url := table.get("fallback_check"))}
+
+
 class FallbackResults:
-    """The passing targets of each host. The checker sets `services`, and names those with the default."""
+    """The passing targets of each host. The checker calls `configure`, and stores the results."""
 
     def __init__(self, membership: Membership) -> None:
         self.services: Iterable[Service] = ()
-        self.by_default: Set[str] = frozenset()
+        self.declared: Mapping[str, str] = {}
         self._membership = membership
         self._passing: dict[Address, Set[Target]] = {}  # has every host that is being checked
         self._failed: dict[Address, Mapping[str, FailedFallback]] = {}
@@ -60,6 +71,15 @@ class FallbackResults:
         self._indexed_revision = -1
         # Otherwise a site whose nodes stop on a Friday would lose its servers on Saturday.
         membership.tombstones.retained = self._passing.keys()
+
+    def configure(self, settings: Settings) -> None:
+        """Take the services and their declared checks from valid settings."""
+        self.services = list_checked_services(settings)
+        self.declared = read_declared_checks(settings)
+
+    def find_url(self, service: str) -> str:
+        """Return a service's declared check, or else the default."""
+        return self.declared.get(service, "tcp://{address}")
 
     def list_targets(self, host: Address) -> list[Target]:
         """Return the instances of a host to check now. There are none while gossip vouches for the host."""
@@ -74,7 +94,7 @@ class FallbackResults:
         may_be_unreachable = isinstance(peer, Member) and peer.suspicion.recheck is not None
         targets = []
         for service in self.services:
-            if service.name in self.by_default and not may_be_unreachable:
+            if service.name not in self.declared and not may_be_unreachable:
                 continue
             if not service.accepts_certified(binding.tags if binding else {}):
                 continue
@@ -144,7 +164,7 @@ class FallbackResults:
         listed: dict[str, list[str]] = {}
         for target in self.list_targets(peer.address):
             # A flapping member has a recheck after each return, although nothing is wrong with the path.
-            is_sufficient = target.service not in self.by_default or peer.state is MemberState.UNREACHABLE
+            is_sufficient = target.service in self.declared or peer.state is MemberState.UNREACHABLE
             if target in passing and is_sufficient:
                 listed.setdefault(target.service, []).append(target.port_tag)
         if not listed:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 from gossip.common.presentation.outage_text import abbreviate_names
 from gossip.core.host import HostId
 from gossip.core.snapshot import CheckState
+from gossip.core.views.fallback import read_declared_checks
 from gossip.core.views.models import MemberView
 from gossip.core.views.selection import Service
 from gossip.core.wire.address import Address
@@ -196,11 +197,8 @@ class TroubleFinder:
 
     def _name_fallback_problems(self) -> dict[str, str]:
         """Return the services that have a fallback check, by the name of their problem `service_fallback`."""
-        return {
-            name_problem("service_fallback", service): service
-            for service, table in self._node.config.current.services.items()
-            if table.get("fallback_check")
-        }
+        declared = read_declared_checks(self._node.config.current)
+        return {name_problem("service_fallback", service): service for service in declared}
 
     def _find_in_services(self) -> list[Trouble]:
         if self._directory is None and not self._node.config.current.services:
