@@ -35,9 +35,9 @@ from gossip.core.effects import Instant, Output
 from gossip.core.events import Event
 from gossip.core.settings import LiveSettings
 from gossip.core.text import format_significant
-from gossip.core.user_messages import MAX_ANSWER_BYTES, describe_size_error
+from gossip.core.user_messages import MAX_ANSWER_BYTES, describe_size_error, find_refusal
 from gossip.core.views.models import MemberReport, MemberView, NodeStatus
-from gossip.core.wire.address import Address, is_in_networks
+from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.lab.sim import world as sim
 from gossip.lab.sim.clock import EPOCH, NodeClock
@@ -337,11 +337,9 @@ class _SimulatedSession:
         """
         if question.name not in self._query_handlers.names:
             return "", f"it has no hook for {question.name}"
-        networks = self.actor.settings.hooks.accept_from
-        if question.sender != self.address and not is_in_networks(
-            Address.parse(question.sender).host, networks
-        ):
-            return "", f"it accepts nothing from {question.sender}"
+        accept_from = self.actor.settings.hooks.accept_from
+        if refusal := find_refusal(Address.parse(question.sender), Address.parse(self.address), accept_from):
+            return "", refusal
         text, problem = self._query_handlers.handle_query(question)
         problem = problem or describe_size_error(
             "its answer", text.encode("utf-8", "replace"), MAX_ANSWER_BYTES

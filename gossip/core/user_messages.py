@@ -27,7 +27,7 @@ from gossip.core.membership.local_node import LocalNode
 from gossip.core.membership.table import hash_line
 from gossip.core.settings import LiveSettings
 from gossip.core.text import printable
-from gossip.core.wire.address import Address, try_parse_address
+from gossip.core.wire.address import Address, is_in_networks, try_parse_address
 from gossip.core.wire.messages import BUCKETS
 from gossip.core.wire.record import (
     EXTRA_FIELDS_PATTERN,
@@ -110,6 +110,12 @@ class UserMessage(NamedTuple):
 def describe_size_error(what: str, payload: bytes, max_bytes: int) -> str:
     """Return an error message about `what` if `payload` exceeds `max_bytes`, or else ""."""
     return f"{what} is {len(payload)} bytes; the limit is {max_bytes}" if len(payload) > max_bytes else ""
+
+
+def find_refusal(sender: Address, own: Address, accept_from: tuple[str, ...]) -> str:
+    """Return why the node `own` runs no program for a sender's event or query, or "" if it does."""
+    is_accepted = sender == own or is_in_networks(sender.host, accept_from)
+    return "" if is_accepted else f"it accepts nothing from {sender}"
 
 
 def describe_rejection(reason: str) -> str:
