@@ -14,10 +14,10 @@ MEMBER_EVENTS: Final = ("member-join", "member-leave", "member-failed", "member-
 HEALTH_EVENTS: Final = ("member-healthy", "member-unhealthy", "member-starting", "member-drained")
 _NAMED_EVENTS: Final = ("user", "query")
 _SERF_EVENTS: Final = (*MEMBER_EVENTS, *_NAMED_EVENTS)
-_UNNAMED_EVENTS: Final = (*MEMBER_EVENTS, *HEALTH_EVENTS)
+HOST_EVENTS: Final = (*MEMBER_EVENTS, *HEALTH_EVENTS)
 # The events come before the first `=`, unless that belongs to the program: /opt/notify --to=me
 EVENT_FILTER: Final = re.compile(r"\A\s*([^\s/=]+)\s*=")
-_EVENT: Final = rf"(?:{'|'.join(_UNNAMED_EVENTS)}|(?:{'|'.join(_NAMED_EVENTS)})(?::[^\s/=,]+)?|\*)"
+_EVENT: Final = rf"(?:{'|'.join(HOST_EVENTS)}|(?:{'|'.join(_NAMED_EVENTS)})(?::[^\s/=,]+)?|\*)"
 _ONLY_EVENTS: Final = re.compile(rf"\s*{_EVENT}(?:,{_EVENT})*")
 
 
@@ -55,11 +55,11 @@ def parse_hook(text: str) -> Hook:
     command = text[found.end() :] if found else text
     for event in events:
         kind, _, name = event.partition(":")
-        if event not in (*_UNNAMED_EVENTS, *_NAMED_EVENTS, "*") and not (kind in _NAMED_EVENTS and name):
-            expected = f"{', '.join(_UNNAMED_EVENTS)}, user[:NAME] or query[:NAME]"
+        if event not in (*HOST_EVENTS, *_NAMED_EVENTS, "*") and not (kind in _NAMED_EVENTS and name):
+            expected = f"{', '.join(HOST_EVENTS)}, user[:NAME] or query[:NAME]"
             raise ValueError(f"{format_value(event)}: expected {expected}")
     program = parse_command_line(command, "expected a program, as in member-failed=/etc/gossipd/notify")
-    if program[0] in (*_UNNAMED_EVENTS, *_NAMED_EVENTS):
+    if program[0] in (*HOST_EVENTS, *_NAMED_EVENTS):
         raise ValueError(f"expected {program[0]}=PROGRAM")
     if "*" in events:
         health_events = [event for event in events if event in HEALTH_EVENTS]

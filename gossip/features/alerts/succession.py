@@ -1,9 +1,9 @@
 """Decide which former receiver each receiver stands in for after a change of `notify.urls`.
 
 A successor takes over its predecessor's incidents. So a corrected URL gets the alerts that were never
-delivered, and the replacement of a working receiver gets none of them again. A receiver on another host has
-no predecessor, because other people may read it. If a former receiver is left over, the alerts have moved,
-and the new one is sent the failures that are still open (`reopen_incidents`).
+delivered, and the replacement of a working receiver gets none of them again. A receiver on another host, or
+another program, has no predecessor, because it may reach other people. If a former receiver is left over, the
+alerts have moved, and the new one is sent the failures that are still open (`reopen_incidents`).
 
 A reload compares the URLs (`find_predecessors`). The snapshot has no URLs, so a restart compares the keys
 under which the incidents are saved (`derive_saved_keys`).
@@ -12,29 +12,15 @@ under which the incidents are saved (`derive_saved_keys`).
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from hashlib import blake2b
-from typing import Final
+from itertools import product
 from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from gossip.common.config.receivers import parse_receiver
+from gossip.common.config.receivers import ReceiverSpec, parse_receiver
+from gossip.common.util.same_program import is_same_program
 from gossip.core.redaction import redact_to_hosts_for_fingerprint
 from gossip.features.alerts.incidents import Incident
-
-
-def _find_host(url: str) -> str:
-    """Return a receiver's host or program."""
-    receiver = parse_receiver(url)
-    return urlsplit(receiver.url).hostname or receiver.name
-
-
-# What a receiver, given by fingerprint and URL, may share with its predecessor; the best evidence first.
-_TRAITS: Final[tuple[Callable[[str, str], str], ...]] = (
-    lambda _, url: url,
-    lambda fingerprint, _: fingerprint,
-    lambda _, url: parse_receiver(url).name,
-    lambda _, url: _find_host(url),
-)
 
 
 def find_predecessors(before: Mapping[str, str], after: Mapping[str, str]) -> dict[str, str]:
@@ -42,15 +28,25 @@ def find_predecessors(before: Mapping[str, str], after: Mapping[str, str]) -> di
 
     Both arguments map fingerprints to valid URLs.
     """
-    unpaired = dict(before)
+    tests: list[Callable[[str, str], bool]] = [  # the best evidence first
+        lambda old, new: before[old] == after[new],
+        lambda old, new: old == new,
+        lambda old, new: _is_same_server(parse_receiver(before[old]), parse_receiver(after[new])),
+        lambda old, new: _is_same_host(parse_receiver(before[old]), parse_receiver(after[new])),
+    ]
     predecessors: dict[str, str] = {}
-    for trait in _TRAITS:
-        for new in after.items():
-            matching = [old for old in unpaired.items() if trait(*old) == trait(*new)]
-            if matching and new[0] not in predecessors:
-                predecessors[new[0]] = matching[0][0]
-                del unpaired[matching[0][0]]
+    for is_successor, new, old in product(tests, after, before):
+        if new not in predecessors and old not in predecessors.values() and is_successor(old, new):
+            predecessors[new] = old
     return predecessors
+
+
+def _is_same_server(old: ReceiverSpec, new: ReceiverSpec) -> bool:
+    return is_same_program(old.program, new.program) if old.program and new.program else old.name == new.name
+
+
+def _is_same_host(old: ReceiverSpec, new: ReceiverSpec) -> bool:
+    return bool(old.url) and urlsplit(old.url).hostname == urlsplit(new.url).hostname
 
 
 def reopen_incidents(incidents: Iterable[Incident]) -> list[Incident]:

@@ -1,6 +1,5 @@
 """Connect the hooks to a running node: queue their runs, answer queries, and save and restore their state."""
 
-import re
 import time
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
@@ -14,14 +13,16 @@ from gevent.event import AsyncResult
 from msgspec import convert
 from msgspec.structs import replace
 
-from gossip.common.config.hooks import HEALTH_EVENTS, MEMBER_EVENTS, Hook, parse_hook
+from gossip.common.config.hooks import HOST_EVENTS, Hook, parse_hook
+from gossip.common.util.same_program import is_same_program
 from gossip.common.util.termination import LONG_GRACE_S
 from gossip.core import events as ev
 from gossip.core.dissemination.completeness import Awaited
 from gossip.core.host import HostId
 from gossip.core.settings import LiveSettings
+from gossip.core.user_messages import find_refusal
 from gossip.core.views.models import MemberView
-from gossip.core.wire.address import Address, is_allowed, is_in_networks
+from gossip.core.wire.address import Address, is_allowed
 from gossip.features.hooks.invocation import HookEvent
 from gossip.features.hooks.reporter import HookReporter, Report
 from gossip.features.hooks.runner import HookResult, HookRunner, QueuedRun
@@ -32,12 +33,6 @@ from gossip.server.net.queries import QueryError
 
 _KILL_TIMEOUT_S = LONG_GRACE_S + 1.0  # how long `close` waits for programs to die
 _POLL_S = 0.25
-# Programs that only run another one.
-_LAUNCHER = re.compile(
-    r"(.*/)?(env|sudo|nice|timeout|flock|(ba|da|k|z)?sh|(python|perl|ruby|node|php)[\d.]*)"
-)
-_SCRIPT = re.compile(r"[\w./~-]+\.(sh|bash|py|pl|rb|js|php)|[\w./~-]*/s?bin/[\w.-]+")
-_INLINE_OPTION = re.compile(r"-[a-z]*c")
 
 
 class HookNode(Protocol):
@@ -110,10 +105,9 @@ class Hooks:
             if key in self._runners or key in self._removed:
                 continue
             for former_key, runner in self._runners.items():
-                is_same = runner.hook.events == hook.events and _find_program(runner.hook) == _find_program(
-                    hook
-                )
-                if is_same and former_key not in hooks:
+                if former_key in hooks or runner.hook.events != hook.events:
+                    continue
+                if is_same_program(runner.hook.program, hook.program):
                     self._reporter.rename_hook(former_key, key, runner.list_reports())
                     runner.hook = hook
                     self._runners[key] = self._runners.pop(former_key)
@@ -223,10 +217,7 @@ class Hooks:
         """
         self._ltime = max(self._ltime + 1, int(1000 * time.time()))  # increases like Serf's Lamport time
         member = self._node.member(sender) or MemberView(str(sender))
-        is_accepted = sender == self._node.address or is_in_networks(
-            sender.host, self._settings.current.hooks.accept_from
-        )
-        refused = "" if is_accepted else f"it accepts nothing from {sender}"
+        refused = find_refusal(sender, self._node.address, self._settings.current.hooks.accept_from)
         hook_event = HookEvent(self._find_own(), event, member, name=name, text=text, ltime=self._ltime)
         wanted = [runner for runner in self._runners.values() if runner.hook.matches(event, name)]
         return [runner.enqueue(QueuedRun(hook_event), refused) for runner in wanted]
@@ -237,25 +228,8 @@ class Hooks:
         return own
 
 
-def _find_program(hook: Hook) -> tuple[str, ...]:
-    """Return the program of a hook, and the script behind a launcher if a word clearly names one.
-
-    The events that were queued for `sh deploy.sh` must not go to `sh rollback.sh`. But a wrong guess loses
-    events, so any other word counts as an argument: a lock file, a URL, and the inline script of `sh -c`.
-    """
-    program, *arguments = hook.program
-    if _LAUNCHER.fullmatch(program):
-        for word in arguments:
-            if _INLINE_OPTION.fullmatch(word):
-                break
-            if _SCRIPT.fullmatch(word) and not _LAUNCHER.fullmatch(word):
-                return program, word.rpartition("/")[2]  # another path may lead to the same script
-    return (program,)
-
-
 def _select_member_hooks(hooks: Mapping[str, Hook]) -> dict[str, Hook]:
-    events = (*MEMBER_EVENTS, *HEALTH_EVENTS)
-    return {key: hook for key, hook in hooks.items() if any(map(hook.matches, events))}
+    return {key: hook for key, hook in hooks.items() if any(map(hook.matches, HOST_EVENTS))}
 
 
 def _parse_by_key(texts: Iterable[str]) -> dict[str, Hook]:

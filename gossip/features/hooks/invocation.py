@@ -4,7 +4,7 @@ import re
 import sys
 from typing import NamedTuple
 
-from gossip.common.config.hooks import HEALTH_EVENTS, MEMBER_EVENTS
+from gossip.common.config.hooks import HEALTH_EVENTS, HOST_EVENTS
 from gossip.common.util.terminal import make_encodable
 from gossip.core.text import printable
 from gossip.core.views.models import MemberView
@@ -12,7 +12,6 @@ from gossip.features.hooks.state import read_health
 from gossip.server.commands import as_json
 
 _NOT_IN_VARIABLES = re.compile(r"[^A-Z0-9_]")
-_MEMBER_OR_HEALTH_EVENTS = (*MEMBER_EVENTS, *HEALTH_EVENTS)
 
 
 def _display_name(member: MemberView) -> str:
@@ -51,7 +50,7 @@ class HookEvent(NamedTuple):
         """The program's input in Serf's format: the payload, or the tab-separated name, IP, role and tags."""
         text = self.text
         member = self.member
-        if self.event in _MEMBER_OR_HEALTH_EVENTS:
+        if self.event in HOST_EVENTS:
             tags = ",".join(_format_serf_tag(name, member.tags[name]) for name in sorted(member.tags))
             role = member.tags.get("role", "")
             text = "\t".join(map(printable, (_display_name(member), member.entry.address.host, role, tags)))
@@ -80,7 +79,7 @@ class HookEvent(NamedTuple):
             _, checks, affects = read_health(member)
             values |= {"CHECKS": ",".join(checks), "AFFECTS": "*" if affects is None else ",".join(affects)}
             document |= {"checks": [*checks], "affects": None if affects is None else [*affects]}
-        if self.event in _MEMBER_OR_HEALTH_EVENTS:
+        if self.event in HOST_EVENTS:
             values["REASON"] = self.reason
             document["reason"] = self.reason or None
         else:

@@ -185,3 +185,14 @@ def test_a_corrected_receiver_hears_of_a_host_that_has_not_returned(monkeypatch)
     site.set_receivers(1, RIGHT)
     site.wait(60)
     assert site.received == {RIGHT: ["lost"]}
+
+
+@pytest.mark.parametrize(
+    ("edited", "expected"), [("sms.sh 456", ["back"]), ("mail.sh 123", ["lost", "back"])]
+)
+def test_only_another_script_gets_the_open_alert(monkeypatch, tmp_path, edited, expected):
+    for name in ("sms.sh", "mail.sh"):
+        (tmp_path / name).write_text("cat\n")
+    site = start_outage(monkeypatch, 1, f"exec:sh {tmp_path}/sms.sh 123")
+    change(site, f"exec:sh {tmp_path}/{edited}")
+    assert end_outage(site)[f"exec:sh {tmp_path}/{edited}"] == expected

@@ -1,0 +1,49 @@
+"""Which edits of a command make it another program."""
+
+import shlex
+
+import pytest
+
+from gossip.common.util.same_program import is_same_program
+
+
+@pytest.fixture(autouse=True)
+def files(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for name in ("sms", "mail", "a.conf"):
+        (tmp_path / name).write_text("text\n")
+    (tmp_path / "old.lock").touch()
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("sh sms --to 123", "sh sms --to 456"),
+        ("env T=old ./sms", "env T=new ./sms"),
+        ("timeout 10 curl http://a/x.php", "timeout 20 curl http://b/x.php"),
+        ("flock old.lock ./sms", "flock new.lock ./sms"),
+        ("sh -c 'cat >a.log'", "sh -c 'cat >b.log'"),
+        ("sh sms", "sh ./sms"),
+        ("./sms", "./sms --config a.conf"),
+        ("./sms --spool /", "./sms --spool ."),
+        ("./sms old", f"./sms {'x' * 5000}"),
+    ],
+)
+def test_new_arguments_leave_the_program_the_same(before, after):
+    assert is_same_program(shlex.split(before), shlex.split(after))
+    assert is_same_program(shlex.split(after), shlex.split(before))
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("./sms", "./mail"),
+        ("sh sms", "sh mail"),
+        ("any-launcher --user app old.lock sms 1", "any-launcher --user app old.lock mail 1"),
+        ("sh deleted.sh", "sh mail"),
+        ("timeout 10 cat", "timeout 10 tee"),
+    ],
+)
+def test_another_file_is_another_program(before, after):
+    assert not is_same_program(shlex.split(before), shlex.split(after))
+    assert not is_same_program(shlex.split(after), shlex.split(before))
