@@ -35,6 +35,7 @@ _CHECK_HEADER = re.compile(
     r"""(?i)(?<=[#&])(headers?=(?:[\w-]+(?::|%3a))?+)(?!…).+?"""
     r"""(?=&[a-z_]+=|["'][,:;}\]]|["']?$)"""
 )
+_WHOLE_HEADER = re.compile(r"([#&]header=[\w-]+:)[^&]*[\"'][^&]*")  # in a lone URL, a quote does not end it
 _OPTION = re.compile(
     r"""(?i)((?<!\S)--?[\w-]{0,40}(?:api-?key|password|secret|token)(?:=|\s+))"""
     r"""(?:\\?"[^"]*"|'[^']*'|[^\s"']+)"""
@@ -79,7 +80,7 @@ def redact_command_or_url(text: str) -> str:
     if scheme is None:
         mistyped = _MISTYPED_URL.match(text)
         return f"{mistyped[0]}…" if mistyped else redact_command(text)
-    text = redact_secrets(text)
+    text = redact_secrets(_WHOLE_HEADER.sub(r"\1…", text))
     url = _URL_PARTS.fullmatch(text)
     if url is None:  # what stands in place of the host and port may be a password
         return f"{scheme[0]}…"

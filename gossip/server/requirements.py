@@ -27,6 +27,7 @@ from gossip.common.util.standard_ssl import describe_replaced_ssl
 from gossip.core.redaction import format_setting, redact_command
 from gossip.core.settings import Settings, resolve_checks
 from gossip.core.text import describe_error, printable
+from gossip.core.views.fallback import read_declared_checks
 from gossip.server.log.catalogue import check_event_names
 from gossip.server.net.server import open_datagram_socket, parse_listen_address, try_binding
 from gossip.server.snapshot_file import describe_newer_snapshot, find_snapshot
@@ -95,15 +96,14 @@ def find_runtime_faults(settings: Settings) -> Iterator[str]:
     yield from find_program_faults(settings)
     for receiver in map(parse_receiver, settings.notify.urls):
         yield from _check_proxy("notify.urls", receiver.url)
+        yield from _check_ca("notify.urls", receiver.ca_file)
     for name, check in resolve_checks(settings.checks, settings.health).items():
         key = f"checks.{abbreviate(name)}"
         spec = parse_check(check.run)
-        if spec.ca_file:
-            yield from _check(f"{key}, option ca", spec.ca_file, _ca_problem)
+        yield from _check_ca(key, spec.ca_file)
         yield from _check_program(key, check.run, spec.program)
-    for name, service in settings.services.items():
-        if (url := service.get("fallback_check")) and (ca_file := parse_fallback_check(url).ca_file):
-            yield from _check(f"services.{name}.fallback_check, option ca", ca_file, _ca_problem)
+    for name, url in read_declared_checks(settings).items():
+        yield from _check_ca(f"services.{name}.fallback_check", parse_fallback_check(url).ca_file)
 
 
 def find_program_faults(settings: Settings) -> Iterator[str]:
@@ -290,12 +290,16 @@ def _socket_problem(text: str, created: Sequence[Path]) -> str:
 
 def _find_sink_faults(sink: Sink) -> Iterator[str]:
     """Yield a line for each file that a sink's options name and that cannot be used."""
-    if ca := sink.option("ca"):
-        yield from _check("log.sinks, option ca", ca, _ca_problem)
+    yield from _check_ca("log.sinks", sink.option("ca"))
     if cert := sink.option("cert"):
         yield from _check("log.sinks, option cert", cert, partial(_cert_problem, key_file=sink.option("key")))
     if authorization := sink.option("authorization"):
         yield from _check("log.sinks, option authorization", authorization, _authorization_problem)
+
+
+def _check_ca(setting: str, ca_file: str) -> Iterator[str]:
+    if ca_file:
+        yield from _check(f"{setting}, option ca", ca_file, _ca_problem)
 
 
 def _ca_problem(ca_file: str) -> str:

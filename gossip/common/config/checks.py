@@ -3,14 +3,15 @@
 import os
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from typing import Any, Final, Literal
-from urllib.parse import unquote
+from urllib.parse import SplitResult
 
 from msgspec import Struct
 
-from gossip.common.config.urls import parse_command_line, parse_url
-from gossip.common.util.formatting import abbreviate, format_value
+from gossip.common.config import urls
+from gossip.common.config.urls import Option
+from gossip.common.util.formatting import abbreviate, format_choices, format_value
 from gossip.core.settings import Settings, as_check_table, is_follow_check, list_declared_tags, resolve_checks
 from gossip.core.wire.address import Address, parse_port
 from gossip.core.wire.health_tags import OTHER_CHECKS, FailingCheck, build_health_failure, parse_health_tags
@@ -25,13 +26,13 @@ _FALLBACK_URL: Final = re.compile(
     r"((?i:https?|tcp)://(?:[^/?#]*@)?)(?:\{address\}|\{host\}:([0-9]+))([/?#].*)?", re.DOTALL
 )
 _ANY_INSTANCE: Final = Address("192.0.2.1", 80)
-_URL_OPTIONS: Final = ("name", "ca", "verify", "method", "header")
-_OPTIONS_EXPECTED: Final = (
-    "expected name=HOST, ca=FILE or verify=false after #, separated by &; or method=METHOD, header=NAME:VALUE"
-)
 _METHODS: Final = ("GET", "HEAD", "OPTIONS", "POST")
-_HEADER: Final = re.compile(r"([\w-]+): *([!-~][ -~]*)", re.ASCII)
-_FRAMING_HEADERS: Final = ("connection", "content-length", "transfer-encoding")
+_HTTP_OPTIONS: Final = {
+    "name": Option.matching(r"[^/?#@%]+", "HOST or HOST:PORT", may_be_secret=True),
+    "method": Option(format_choices(_METHODS), lambda text: text.upper() in _METHODS),
+    "header": urls.HEADER_OPTION._replace(expected=f"{urls.HEADER_OPTION.expected} (use name=HOST)"),
+}
+_URL_OPTIONS: Final = {**_HTTP_OPTIONS, "ca": urls.FILE_OPTION, "verify": Option.one_of("true", "false")}
 _ANY_TIME: Final = 2_000_000_000  # only the number of digits matters
 _YEAR_S: Final = 365 * 86_400
 
@@ -51,7 +52,7 @@ class CheckSpec(Struct, frozen=True):
     ca_file: str = ""
     verify: bool = True
     method: str = "GET"
-    headers: tuple[tuple[str, str], ...] = ()
+    headers: urls.Options = ()
 
 
 def parse_check(text: str, expected: str = _CHECK_EXPECTED) -> CheckSpec:
@@ -59,25 +60,17 @@ def parse_check(text: str, expected: str = _CHECK_EXPECTED) -> CheckSpec:
     kind, colon, rest = text.partition(":")
     match kind.lower() if colon else "":
         case "exec":
-            return CheckSpec("exec", "", parse_command_line(rest, expected))
+            return CheckSpec("exec", "", urls.parse_command_line(rest, expected))
         case "follow":
             if not (rest.startswith("/") and rest.isprintable()):
                 raise ValueError("expected follow:FILE, with the absolute path that follow has as --output")
             return CheckSpec("follow", "/" + os.path.normpath(rest).lstrip("/"))
-        case "http" | "https" | "tcp" as known:
-            url = parse_url(text, (known,), expected)
-            options, headers = _parse_options(known, url.fragment)
-            url = url._replace(fragment="")
-            if known != "tcp":
-                return CheckSpec(
-                    known,
-                    url.geturl(),
-                    server_name=_parse_name(options["name"]) if "name" in options else "",
-                    ca_file=options.get("ca", ""),
-                    verify=options.get("verify") != "false",
-                    method=options.get("method", "GET").upper(),
-                    headers=_parse_headers(headers, has_credentials="@" in url.netloc),
-                )
+        case "http" | "https" as scheme:
+            return _parse_http_check(scheme, urls.parse_url(text, (scheme,), expected))
+        case "tcp":
+            url = urls.parse_url(text, ("tcp",), expected)
+            if _find_options(url):
+                raise ValueError("expected http:// or https://, because a TCP check has no options")
             if url.port and not url.path.strip("/"):
                 return CheckSpec("tcp", url.netloc.rpartition("@")[2])
     raise ValueError(expected)
@@ -105,61 +98,34 @@ def parse_fallback_check(text: str, instance: Address = _ANY_INSTANCE) -> CheckS
     return parse_check(f"{before}{instance}{after}", _FALLBACK_EXPECTED)
 
 
-def _parse_options(kind: str, fragment: str) -> tuple[dict[str, str], list[str]]:
-    """Parse a URL's fragment, `NAME=VALUE&…`, into the single options and the headers. Raises ValueError.
+def _find_options(url: SplitResult) -> str:
+    """Return a URL's fragment, unless it has no options, like `#/status` in a URL copied from a browser."""
+    has_known_option = any(item.partition("=")[0] in _URL_OPTIONS for item in url.fragment.split("&"))
+    is_anchor = "=" not in url.fragment or url.fragment.startswith(("/", "!/"))
+    return url.fragment if has_known_option or not is_anchor else ""
 
-    Any other fragment, such as `#/status` in a URL copied from a browser, is not part of the request.
-    """
-    items = [item.partition("=") for item in fragment.split("&") if item]
-    has_known_option = any(name in _URL_OPTIONS for name, _, _ in items)
-    if not has_known_option and ("=" not in fragment or fragment.startswith(("/", "!/"))):
-        return {}, []
-    headers = [unquote(value) for name, _, value in items if name == "header"]
-    pairs = [(name, unquote(value)) for name, _, value in items if name != "header"]
-    options = dict(pairs)
-    if kind != "https" and options.keys() & {"ca", "verify"}:
-        raise ValueError("expected https://, because ca and verify are options of TLS")
-    if kind == "tcp":
-        raise ValueError("expected http:// or https://, because a TCP check has no options")
-    is_valid = all(name in _URL_OPTIONS and value and value.isprintable() for name, value in options.items())
-    if not is_valid or len(options) < len(pairs) or options.get("verify", "true") not in ("true", "false"):
-        raise ValueError(_OPTIONS_EXPECTED)
-    if "ca" in options and options.get("verify") == "false":
+
+def _parse_http_check(scheme: Literal["http", "https"], url: SplitResult) -> CheckSpec:
+    known = _URL_OPTIONS if scheme == "https" else _HTTP_OPTIONS
+    options = urls.parse_options(_find_options(url), scheme, known)
+    values = dict(options)
+    if "ca" in values and values.get("verify") == "false":
         raise ValueError("expected either ca=FILE or verify=false, not both")
-    if options.get("method", "GET").upper() not in _METHODS:
-        raise ValueError(f"expected a method out of {', '.join(_METHODS)}")
-    return options, headers
+    return CheckSpec(
+        scheme,
+        url._replace(fragment="").geturl(),
+        server_name=_parse_name(values["name"]) if "name" in values else "",
+        ca_file=values.get("ca", ""),
+        verify=values.get("verify") != "false",
+        method=values.get("method", "GET").upper(),
+        headers=urls.read_headers(options, has_user=url.username is not None),
+    )
 
 
 def _parse_name(text: str) -> str:
     """Return `HOST[:PORT]` in ASCII, as a Host header has it. Raises ValueError."""
-    if re.search(r"[/?#@%]", text):
-        raise ValueError("expected name=HOST or name=HOST:PORT")
-    name = parse_url(f"http://{text}", ("http",), _OPTIONS_EXPECTED).netloc
+    name = urls.parse_url(f"http://{text}", ("http",), "expected name=HOST or name=HOST:PORT").netloc
     return text if text.isascii() and text.lower() == name else name
-
-
-def _parse_headers(texts: Sequence[str], *, has_credentials: bool) -> tuple[tuple[str, str], ...]:
-    """Parse `NAME:VALUE` texts. Raises ValueError, which never quotes a value.
-
-    `has_credentials` says whether the URL has a user, which makes an Authorization header.
-    """
-    headers: dict[str, tuple[str, str]] = {}
-    for text in texts:
-        found = _HEADER.fullmatch(text)
-        if found is None:
-            raise ValueError("expected header=NAME:VALUE in ASCII, with %20 for a space and %26 for &")
-        name = found[1].lower()
-        if name == "host":
-            raise ValueError("expected name=HOST instead of a Host header")
-        if name in _FRAMING_HEADERS:
-            raise ValueError(f"expected no {found[1]} header, because gossipd sets it")
-        if name == "authorization" and has_credentials:
-            raise ValueError("expected either a user in the URL or an Authorization header, not both")
-        if name in headers:
-            raise ValueError(f"expected the header {found[1]} once; separate several values with commas")
-        headers[name] = (found[1], found[2])
-    return tuple(headers.values())
 
 
 def find_misplaced_key(table: Mapping[str, Any]) -> str | None:

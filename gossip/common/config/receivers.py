@@ -1,7 +1,6 @@
 """Parse the alert receivers in `notify.urls`: webhooks, ntfy topics and programs.
 
-A URL takes the option `#header=NAME:VALUE`, as an HTTP sink does. A note after the `#`, such as
-`#ops-channel`, is ignored.
+A URL takes the options `header` and `ca` after a `#`. A note there, such as `#ops-channel`, is ignored.
 """
 
 import re
@@ -10,8 +9,7 @@ from urllib.parse import SplitResult, unquote
 
 from msgspec import Struct
 
-from gossip.common.config.sinks import parse_header_option
-from gossip.common.config.urls import parse_command_line, parse_url
+from gossip.common.config import urls
 from gossip.core.redaction import redact_command, redact_to_hosts
 
 # The longest text, in UTF-8 bytes, that all receivers accept. Discord rejects more than 2,000 characters and
@@ -19,11 +17,10 @@ from gossip.core.redaction import redact_command, redact_to_hosts
 ALERT_TEXT_MAX_BYTES: Final = 2000
 _RECEIVER_EXPECTED: Final = "expected the URL of a webhook, ntfy+https://HOST/TOPIC or exec:PROGRAM"
 _SCHEMES: Final = ("http", "https", "ntfy+http", "ntfy+https")
-_HEADER_OPTION: Final = re.compile(r"[#&]header=[^&]*")  # the only part of a URL that may contain spaces
+_HTTP_OPTIONS: Final = {"header": urls.POST_HEADER_OPTION}
+_HTTPS_OPTIONS: Final = {**_HTTP_OPTIONS, "ca": urls.FILE_OPTION}
 _LIKE_OPTION: Final = re.compile(r"[=:]")  # unlike a note such as `#ops-channel`
-_EMPTY_HEADER: Final = re.compile(
-    r"header=[\w-]+: *(?:Bearer *)?"
-)  # what `${TOKEN:-}` leaves without a token
+_WITHOUT_TOKEN: Final = re.compile(r"header=[\w-]+: *(?:Bearer *)?")  # what `${TOKEN:-}` may leave
 _DISCORD: Final = re.compile(r"(?:(?:canary|ptb)\.)?discord(?:app)?\.com\.?")
 _TEAMS: Final = re.compile(r"(?:.+\.)?(?:logic\.azure|api\.powerplatform|api\.powerautomate)\.com\.?")
 # Government and Chinese tenants of Teams have other domains, but the same path.
@@ -43,32 +40,27 @@ class ReceiverSpec(Struct, frozen=True):
     name: str
     url: str = ""
     program: tuple[str, ...] = ()
-    headers: tuple[tuple[str, str], ...] = ()
+    headers: urls.Options = ()
+    ca_file: str = ""  # trusted instead of the system's CAs
 
 
 def parse_receiver(text: str) -> ReceiverSpec:
     """Parse one item of `notify.urls`, recognising ntfy, Discord and Teams by URL. Raises ValueError."""
     if text.startswith("exec:"):
         expected = "expected a program, as in exec:/usr/local/bin/send-sms"
-        program = parse_command_line(text.removeprefix("exec:"), expected)
+        program = urls.parse_command_line(text.removeprefix("exec:"), expected)
         return ReceiverSpec("exec", f"exec:{program[0]}", "", program)
     if "…" in text:
         raise ValueError("expected the whole URL: … marks a redacted key")
-    base, mark, options = text.partition("#")
-    encoded = _HEADER_OPTION.sub(lambda option: option[0].replace(" ", "%20"), mark + options)
-    url = parse_url(base + encoded, _SCHEMES, _RECEIVER_EXPECTED)
+    url = urls.parse_url(text, _SCHEMES, _RECEIVER_EXPECTED)
     kind, endpoint = _find_endpoint(url._replace(fragment=""))
-    headers = []
-    for number, item in enumerate(url.fragment.split("&"), 1):
-        if not _LIKE_OPTION.search(item) or _EMPTY_HEADER.fullmatch(unquote(item)):
-            continue
-        try:
-            name, value = parse_header_option(item)
-        except ValueError as error:  # without its token, the receiver would reject every alert
-            raise ValueError(f"option {number} after the #: {error}") from None
-        if name.lower() != "authorization" or url.username is None:  # a user and password take precedence
-            headers.append((name, value))
-    return ReceiverSpec(kind, redact_to_hosts(text), endpoint, headers=tuple(headers))
+    items = filter(_LIKE_OPTION.search, url.fragment.split("&"))
+    option_text = "&".join(item for item in items if not _WITHOUT_TOKEN.fullmatch(unquote(item)))
+    known = _HTTPS_OPTIONS if endpoint.startswith("https:") else _HTTP_OPTIONS
+    options = urls.parse_options(option_text, url.scheme, known)
+    headers = urls.read_headers(options, has_user=url.username is not None)
+    ca_file = dict(options).get("ca", "")
+    return ReceiverSpec(kind, redact_to_hosts(text), endpoint, headers=headers, ca_file=ca_file)
 
 
 def _find_endpoint(url: SplitResult) -> tuple[_Kind, str]:

@@ -1,9 +1,8 @@
 """Parse the log's destinations: the URLs in `log.sinks`, and `log.file`, which is one more sink.
 
 A sink's options are in the query: `syslog+udp://10.0.0.9:514?facility=local3`. With `http` and `https` the
-query belongs to the collector, so the options follow a `#`, which is never sent. Values are
-percent-decoded, but a `+` stays a `+`, because keys in base64 contain it. A path may contain a `?`, so
-the options of a file begin only at `?level=`.
+query belongs to the collector, so the options follow a `#`, which is never sent. A path may contain a `?`,
+so the options of a file begin only at `?level=`.
 
 The URL without its options identifies a sink, and names the sink's offset file in the spool.
 """
@@ -14,13 +13,14 @@ import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import chain, count
 from typing import Final
-from urllib.parse import unquote, unquote_to_bytes
+from urllib.parse import unquote_to_bytes
 
 from msgspec import Struct
 
-from gossip.common.config.urls import parse_url
+from gossip.common.config import urls
+from gossip.common.config.urls import Option
 from gossip.common.util.disk import DiskHungError, call_disk
-from gossip.common.util.formatting import abbreviate, format_choices, format_value
+from gossip.common.util.formatting import abbreviate, format_value
 from gossip.common.util.journal import is_journal
 from gossip.core.redaction import redact_command_or_url, redact_secrets
 from gossip.core.settings import LEVELS, LogSettings
@@ -32,34 +32,22 @@ FACILITIES: Final = (
     *(f"local{number}" for number in range(8)),
 )
 _STREAM_FDS: Final = {"stdout": 1, "file:/dev/stdout": 1, "stderr": 2, "file:/dev/stderr": 2}
-_CHOICES: Final[Mapping[str, Sequence[str]]] = {
-    "level": LEVELS,
-    "facility": FACILITIES,
-    "confirm": ("close", "sent"),
-    "gzip": ("yes", "no"),
-    "framing": ("octet-counting", "newline"),
+_TEXT: Final = r"[^\x00-\x1f\ud800-\udfff]+"
+_OPTIONS: Final[Mapping[str, Option]] = {
+    "level": Option.one_of(*LEVELS),
+    "facility": Option.one_of(*FACILITIES),
+    "confirm": Option.one_of("close", "sent"),
+    "gzip": Option.one_of("yes", "no"),
+    "framing": Option.one_of("octet-counting", "newline"),
+    "app": Option.matching(r"[!-~]{1,48}", "1 to 48 printable ASCII characters"),
+    "type": Option.matching(r"[\w.+-]+/[\w.+-]+", "a content type, such as application/json"),
+    "confirm_s": Option.matching(r"[0-9]{1,3}(\.[0-9]+)?", "a number of seconds below 1000, such as 5"),
+    "resource": Option.matching(rf"[\w./-]+:{_TEXT}", "NAME:VALUE, such as deployment.environment.name:prod"),
+    "label": Option.matching(rf"[A-Za-z_]\w*:{_TEXT}", "NAME:VALUE, such as job:gossipd"),
+    "header": urls.POST_HEADER_OPTION,
+    **dict.fromkeys((*TLS_OPTIONS, "authorization"), urls.FILE_OPTION),
 }
-_OTLP_CHOICES: Final = {**_CHOICES, "type": ("application/json", "application/x-protobuf")}
-_OPTION_PATTERNS: Final[Mapping[str, tuple[re.Pattern[str], str]]] = {
-    "app": (re.compile(r"[!-~]{1,48}", re.ASCII), "1 to 48 printable ASCII characters"),
-    "type": (re.compile(r"[\w.+-]+/[\w.+-]+", re.ASCII), "a content type, such as application/json"),
-    "confirm_s": (re.compile(r"[0-9]{1,3}(\.[0-9]+)?"), "a number of seconds below 1000, such as 5"),
-    "resource": (
-        re.compile(r"[\w./-]+:[^\x00-\x1f\ud800-\udfff]+", re.ASCII),
-        "NAME:VALUE, such as deployment.environment.name:prod",
-    ),
-    "label": (
-        re.compile(r"[A-Za-z_]\w*:[^\x00-\x1f\ud800-\udfff]+", re.ASCII),
-        "NAME:VALUE, such as job:gossipd",
-    ),
-    "header": (
-        re.compile(
-            r"(?!(?:connection|host|content-\w+|transfer-encoding):)[\w!#$%&'*.^`|~+-]+:[ -~]+",
-            re.ASCII | re.IGNORECASE,
-        ),
-        "NAME:VALUE, such as X-Scope-OrgID:team-a, of a header that has no option of its own",
-    ),
-}
+_OTLP_OPTIONS: Final = {**_OPTIONS, "type": Option.one_of("application/json", "application/x-protobuf")}
 _EXAMPLES: Final = (
     "stdout, stderr, file:/var/log/gossipd/events.jsonl, tcp://host:port, syslog+udp://host:514, "
     "syslog+tcp://host:601, syslog+tls://host:6514?ca=/path, syslog+unix:///dev/log, relp://host:2514, "
@@ -74,7 +62,7 @@ class Sink(Struct, frozen=True):
     host: str = ""
     port: int = 0
     target: str = ""
-    options: tuple[tuple[str, str], ...] = ()
+    options: urls.Options = ()
     user_and_password: bytes = b""  # `user:password` from the URL
 
     @property
@@ -153,6 +141,12 @@ class Sink(Struct, frozen=True):
         """A short hash of `name`."""
         return hashlib.sha256(self.name.encode()).hexdigest()[:8]
 
+    @property
+    def headers(self) -> dict[str, str]:
+        """The headers that the option `header` adds. Any of them may hold a key."""
+        headers = urls.read_headers(self.options, has_user=bool(self.user_and_password))
+        return {"Authorization" if name.lower() == "authorization" else name: text for name, text in headers}
+
     def option(self, name: str, default: str = "") -> str:
         """Return the last value given for an option, or `default`."""
         return dict(self.options).get(name, default)
@@ -199,7 +193,7 @@ def parse_sink(text: str) -> Sink:
 
 def _parse_network_sink(base_url: str, option_text: str) -> Sink:
     """Parse a collector's URL and validate its options. Raises ValueError."""
-    url = parse_url(base_url, COLLECTOR_SCHEMES, f"expected {_EXAMPLES}")
+    url = urls.parse_url(base_url, COLLECTOR_SCHEMES, f"expected {_EXAMPLES}")
     scheme = SCHEMES[url.scheme]
     port = url.port or scheme.default_port
     if port is None:
@@ -218,52 +212,18 @@ def _parse_network_sink(base_url: str, option_text: str) -> Sink:
     sink = Sink(url.scheme, str(url.hostname), port, target, _parse_options(url.scheme, option_text), user)
     if sink.option("key") and not sink.option("cert"):
         raise ValueError("expected option cert too: key is the private key of that certificate")
-    if user and sink.option("authorization"):
-        raise ValueError("expected either a user and password or the option authorization, not both")
-    has_header = any(each.lower().startswith("authorization:") for each in sink.option_values("header"))
-    if has_header and (user or sink.option("authorization")):
-        raise ValueError("expected an Authorization header only without a user and the option authorization")
+    if sink.option("authorization") and (user or "Authorization" in sink.headers):
+        raise ValueError("expected either the option authorization or credentials in the URL, not both")
     if sink.option("confirm_s") and not sink.is_confirmed_stream:
         raise ValueError("expected no option confirm_s with confirm=sent, which does not wait")
     return sink
 
 
-def _parse_options(kind: str, text: str) -> tuple[tuple[str, str], ...]:
-    """Split `NAME=VALUE&…` and validate each option for sinks with the scheme `kind`. Raises ValueError."""
-    items = text.lstrip("?#").split("&")  # an option and its mark may be appended to a URL that ends in one
-    pairs = (item.partition("=") for item in items if item)
-    options = tuple((unquote(name), unquote(value)) for name, _, value in pairs)
-    for name, value in options:
-        _check_option(kind, name, value)
-    return options
-
-
-def parse_header_option(item: str) -> tuple[str, str]:
-    """Return the name and value in `header=NAME:VALUE`. Raises a ValueError that does not quote `item`."""
-    option, _, header = map(unquote, item.partition("="))
-    pattern, _ = _OPTION_PATTERNS["header"]
-    if option != "header" or not pattern.fullmatch(header):
-        raise ValueError(
-            "expected header=NAME:VALUE in ASCII, and not Host, Connection, Content-* or Transfer-Encoding"
-        )
-    name, _, value = header.partition(":")
-    return name, value.strip()
-
-
-def _check_option(kind: str, name: str, value: str) -> None:
-    """Raise ValueError unless sinks with the scheme `kind` accept this option with this value."""
-    known = SCHEMES[kind].options
-    if name not in known:
-        raise ValueError(
-            f"{kind} has no option {format_value(name)}; expected {format_choices(sorted(known))}"
-        )
-    choices = (_OTLP_CHOICES if SCHEMES[kind].format == "otlp" else _CHOICES).get(name)
-    if choices and value not in choices:
-        raise ValueError(f"option {name}: expected {format_choices(choices)}, found {format_value(value)}")
-    if name in _OPTION_PATTERNS and not _OPTION_PATTERNS[name][0].fullmatch(value):
-        raise ValueError(f"option {name}: expected {_OPTION_PATTERNS[name][1]}, found {format_value(value)}")
-    if name in (*TLS_OPTIONS, "authorization") and (not value or "\0" in value):
-        raise ValueError(f"option {name}: expected the path of a file")
+def _parse_options(kind: str, text: str) -> urls.Options:
+    """Parse the options of a sink with the scheme `kind`. Raises ValueError."""
+    scheme = SCHEMES[kind]
+    options = _OTLP_OPTIONS if scheme.format == "otlp" else _OPTIONS
+    return urls.parse_options(text, kind, {name: options[name] for name in scheme.options})
 
 
 def find_misplaced_options(items: Sequence[str]) -> Iterator[str]:

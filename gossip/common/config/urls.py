@@ -1,16 +1,20 @@
 """Parse the URLs and command lines that occur in settings.
 
 URLs are accepted if a browser would accept them. Each error states the expected form.
+
+Health checks, log sinks and alert receivers take options in their URLs, and each passes those that it knows
+to `parse_options`. Values are percent-decoded, but a `+` stays a `+`, because keys in base64 contain it.
 """
 
 import ipaddress
 import re
-from collections.abc import Collection
-from typing import Final
-from urllib.parse import SplitResult, quote, urlsplit
+from collections.abc import Callable, Collection, Mapping
+from typing import Final, NamedTuple
+from urllib.parse import SplitResult, quote, unquote, urlsplit
 
 from gossip.common.config.hostnames import to_ascii_hostname
 from gossip.common.config.shell_operators import split_command
+from gossip.common.util.formatting import format_choices, format_value
 from gossip.common.util.paths import expand_path, to_filesystem_text
 
 _IPV6: Final = re.compile(r"\[([^%]*)(%.*)?\](?::.*)?")
@@ -20,6 +24,37 @@ _PASSWORD_EXPECTED: Final = (
 )
 _PASTED_DELIMITER: Final = re.compile(r"""^[<"'`]|[‘’‚‛“”„‟‹›«»]""")
 _PRINTABLE_ASCII: Final = "".join(map(chr, range(ord("!"), ord("~") + 1)))
+_OPTION: Final = re.compile(r"[#&]\w+=[^&]*")  # the only part of a URL that may contain spaces
+
+type Options = tuple[tuple[str, str], ...]  # names and values, in the URL's order
+
+
+class Option(NamedTuple):
+    """What the value of an option must be. An error quotes the value unless it `may_be_secret`."""
+
+    expected: str
+    accepts: Callable[[str], object]
+    may_be_secret: bool = False
+
+    @classmethod
+    def one_of(cls, *choices: str) -> Option:
+        return cls(format_choices(choices), choices.__contains__)
+
+    @classmethod
+    def matching(cls, pattern: str, expected: str, *, may_be_secret: bool = False) -> Option:
+        return cls(expected, lambda value: re.fullmatch(pattern, value, re.ASCII), may_be_secret)
+
+
+FILE_OPTION: Final = Option.matching(r"[^\0]+", "the path of a file", may_be_secret=True)
+HEADER_OPTION: Final = Option.matching(
+    r"(?i)(?!(?:connection|host|content-length|transfer-encoding):)[\w!#$%&'*.^`|~+-]+:[ -~]*",
+    "NAME:VALUE in ASCII, such as X-Scope-OrgID:team-a, but no header that gossipd sets, such as Host",
+    may_be_secret=True,
+)
+# For a request whose body gossipd writes and describes.
+POST_HEADER_OPTION: Final = HEADER_OPTION._replace(
+    accepts=lambda text: HEADER_OPTION.accepts(text) and not re.match(r"(?i)content-\w+:", text)
+)
 
 
 def parse_url(text: str, schemes: Collection[str], expected: str) -> SplitResult:
@@ -28,6 +63,8 @@ def parse_url(text: str, schemes: Collection[str], expected: str) -> SplitResult
     Raises ValueError; its message is `expected` if the host is missing or the scheme is not in `schemes`. No
     error quotes the URL, because any part of it may be secret.
     """
+    base, mark, fragment = text.partition("#")
+    text = base + _OPTION.sub(lambda option: option[0].replace(" ", "%20"), mark + fragment)
     if found := _PASTED_DELIMITER.search(text):
         raise ValueError(f"expected a URL without the {found[0]} that was copied with it")
     if not text.isprintable() or any(map(str.isspace, text)):
@@ -75,6 +112,37 @@ def _parse_port(parts: SplitResult) -> int | None:
     if port == 0:
         raise ValueError("expected a port from 1 to 65535")
     return port
+
+
+def parse_options(text: str, scheme: str, known: Mapping[str, Option]) -> Options:
+    """Parse `NAME=VALUE&…`, given the options that the URL's scheme takes. Raises ValueError.
+
+    An option may be repeated, so that advice to append one always works. Unless it is a list, its last value
+    counts. For the same reason, the text may begin with a second `?` or `#`.
+    """
+    options = []
+    for item in filter(None, text.lstrip("?#").split("&")):
+        name, _, value = map(unquote, item.partition("="))
+        if name not in known:
+            expected = f"expected {format_choices(sorted(known))}"
+            if not re.match("[a-z_]+=", item):  # it may be the rest of a token, so it is not quoted
+                raise ValueError(f"{expected} as NAME=VALUE, with %26 for a & in a value")
+            raise ValueError(f"{scheme} has no option {format_value(name)}; {expected}")
+        if not known[name].accepts(value):
+            found = "" if known[name].may_be_secret else f", found {format_value(value)}"
+            raise ValueError(f"option {name}: expected {known[name].expected}{found}")
+        options.append((name, value))
+    return tuple(options)
+
+
+def read_headers(options: Options, *, has_user: bool) -> Options:
+    """Return the names and values of the headers to send. A user in the URL replaces Authorization.
+
+    A header without a value is left out: that is what `${TOKEN:-}` leaves where there is no token.
+    """
+    headers = (text.split(":", 1) for option, text in options if option == "header")
+    replaced = "authorization" if has_user else ""
+    return tuple((name, value.strip()) for name, value in headers if value and name.lower() != replaced)
 
 
 def parse_command_line(text: str, expected: str) -> tuple[str, ...]:

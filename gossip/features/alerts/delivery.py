@@ -33,6 +33,7 @@ from gossip.server.net.outbound.http_messages import (
     Stage,
     parse_retry_after,
 )
+from gossip.server.net.outbound.https import TlsOptions
 from gossip.server.net.outbound.response_body import decode_body, is_doubtful, reports_error
 
 DELIVERY_TIMEOUT_S = 25.0  # for a program or a slow receiver
@@ -193,11 +194,10 @@ def _post(recipient: ReceiverSpec, encode: Callable[[], Content], deadline: floa
 
     `deadline` is a monotonic time. Raises _FormatRejected for a bad request, and else NotDelivered.
     """
-    url = _pin_discord_version(recipient.url)
     headers = dict(recipient.headers)
     wait_left_s = _RETRY_BUDGET_S
     for _ in range(_ATTEMPTS_MAX):
-        response = _post_once(url, headers, encode, max(1, round(deadline - time.monotonic())))
+        response = _post_once(recipient, encode, max(1, round(deadline - time.monotonic())))
         after_s = _rate_limit_s(response)
         if response.status != _TOO_MANY_REQUESTS or after_s > wait_left_s:
             break
@@ -228,17 +228,17 @@ def _pin_discord_version(url: str) -> str:
     return _OLD_DISCORD_API.sub(r"\1/v10", url)
 
 
-def _post_once(
-    url: str, headers: Mapping[str, str], encode: Callable[[], Content], timeout_s: float
-) -> Response:
+def _post_once(recipient: ReceiverSpec, encode: Callable[[], Content], timeout_s: float) -> Response:
     """Make one POST, following redirects, and return the response.
 
     Raises NotDelivered if connecting fails, and MaybeDelivered if the exchange fails after that.
     """
+    url = _pin_discord_version(recipient.url)
+    tls = TlsOptions(ca_file=recipient.ca_file)
+    headers = dict(recipient.headers)
     try:
-        client = HttpClient(use_proxy=True)
-        response = client.request(
-            "POST", url, encode, timeout_s=timeout_s, credentials=headers, follow=_REDIRECTS
+        response = HttpClient(use_proxy=True).request(
+            "POST", url, encode, timeout_s=timeout_s, tls=tls, credentials=headers, follow=_REDIRECTS
         )
     except RequestError as error:
         reason = f"{_STAGE_FAILURES[error.stage]}: {error.reason.removeprefix(f'{error.stage}: ')}"

@@ -13,6 +13,7 @@ from gossip.ops.doctor.findings import Finding
 from gossip.server.api import Problem
 from gossip.server.net.outbound.http_client import HttpClient
 from gossip.server.net.outbound.http_messages import Content, RequestError, Stage
+from gossip.server.net.outbound.https import TlsOptions
 
 _CONNECT_TIMEOUT_S = 3.0
 
@@ -76,18 +77,21 @@ def check_receivers(urls: Sequence[str], failing: Mapping[str, str]) -> Iterator
 
 def _find_unreachable(receivers: Sequence[ReceiverSpec]) -> list[tuple[ReceiverSpec, RequestError]]:
     """Connect to all receivers with a URL concurrently, and return those that failed."""
-    attempts = [(each, gevent.spawn(_connect, each.url)) for each in receivers if each.url]
+    attempts = [(each, gevent.spawn(_connect, each)) for each in receivers if each.url]
     return [(receiver, error) for receiver, attempt in attempts if (error := attempt.get()) is not None]
 
 
-def _connect(url: str) -> RequestError | None:
-    """Connect to `url` as a delivery would, including the proxy and TLS. Return the error, if any."""
+def _connect(receiver: ReceiverSpec) -> RequestError | None:
+    """Connect to a receiver as a delivery would, including the proxy and TLS. Return the error, if any."""
 
     def cancel() -> Content:
         raise _Connected
 
+    tls = TlsOptions(ca_file=receiver.ca_file)
     try:
-        HttpClient(use_proxy=True).request("POST", url, cancel, timeout_s=_CONNECT_TIMEOUT_S)
+        HttpClient(use_proxy=True).request(
+            "POST", receiver.url, cancel, tls=tls, timeout_s=_CONNECT_TIMEOUT_S
+        )
     except RequestError as error:
         return error
     except _Connected:

@@ -95,9 +95,9 @@ def _suggest_credentials(sink: Sink) -> str:
         return "check the credentials: the user and password in the URL"
     if sink.option("authorization"):
         return "check the credentials: the file that the option authorization names"
-    if any(each.lower().startswith("authorization:") for each in sink.option_values("header")):
+    if "Authorization" in sink.headers:
         return "check the credentials: the Authorization header in the URL"
-    if sink.option("header"):
+    if sink.headers:
         advice = advise_option(sink, "authorization=FILE")
         return f"check the credentials: the key in the option header; if that holds no key, {advice}"
     return (

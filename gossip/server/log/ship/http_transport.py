@@ -127,10 +127,7 @@ def _credentials(sink: Sink) -> dict[str, str]:
 
     Any of them may hold a key. Raises OSError.
     """
-    headers = {}
-    for header in sink.option_values("header"):
-        name, _, value = header.partition(":")
-        headers["Authorization" if name.lower() == "authorization" else name] = value.strip()
+    headers = sink.headers
     if sink.user_and_password:
         headers["Authorization"] = basic_authorization(sink.user_and_password)
     elif path := sink.option("authorization"):

@@ -58,7 +58,7 @@ def test_the_keys_of_a_service_may_come_from_several_sources(tmp_path, monkeypat
         ("shop.fallback_check=tcp://{host}:0", "from 1 to 65535"),
         ("shop.fallback_check=tcp://{host}:65536", "from 1 to 65535"),
         ("shop.fallback_check=tcp://{address}/health", "or tcp://{address}"),
-        ("shop.fallback_check=http://{address}/#verify=false", "expected https://"),
+        ("shop.fallback_check=http://{address}/#verify=false", 'http has no option "verify"'),
     ],
 )
 def test_a_mistake_is_explained(value, problem):

@@ -63,7 +63,7 @@ def test_headers_are_sent(kind: str, value: str, hook: Webhook, monkeypatch: pyt
 )
 def test_an_unusable_option_is_refused(option: str, hook: Webhook) -> None:
     printed = hook.notify(f"{hook.url}#header=Team:ops&{option}")
-    assert "option 2 after the #: expected" in printed
+    assert "notify.urls" in printed and "expected" in printed
     assert not hook.request and "s3cr" not in printed
 
 

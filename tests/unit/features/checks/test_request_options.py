@@ -21,7 +21,7 @@ pytestmark = ON_LOOPBACK
         ("", {"REQUEST_METHOD": "GET", "HTTP_ACCEPT": "*/*"}),
         ("#method=head&header=accept:text/plain", {"REQUEST_METHOD": "HEAD", "HTTP_ACCEPT": "text/plain"}),
         (
-            "#header=Authorization:Bearer%20a+b=&method=POST&header=X-Probe:1",
+            "#header=Authorization:Bearer a+b=&method=POST&header=X-Probe:1",
             {"CONTENT_LENGTH": "0", "HTTP_AUTHORIZATION": "Bearer a+b=", "HTTP_X_PROBE": "1"},
         ),
     ],
@@ -43,17 +43,10 @@ def test_the_request_has_the_method_and_headers(options, wanted):
 @pytest.mark.parametrize(
     ("check", "problem"),
     [
-        ("http://h/#host=shop", "expected name=HOST"),
+        ("http://h/#host=shop", 'http has no option "host"'),
         ("tcp://h:1#timeout=3", "no options"),
-        ("http://h/#method=DELETE", "GET, HEAD"),
-        ("http://h/#headers=X:sesame", "header=NAME:VALUE"),
-        ("http://h/#header=sesame", "header=NAME:VALUE"),
-        ("http://h/#header=X:open sesame", "whitespace"),
-        ("http://h/#header=X:open&sesame", "header=NAME:VALUE"),
-        ("http://h/#header=X:a%0D%0AY:sesame", "header=NAME:VALUE"),
+        ("http://h/#method=DELETE", '"GET" or "HEAD"'),
         ("http://h/#header=Host:sesame", "name=HOST"),
-        ("http://h/#header=X:sesame&header=x:sesame", "once"),
-        ("http://a:b@h/#header=Authorization:sesame", "not both"),
     ],
 )
 def test_a_bad_option_is_refused_without_showing_a_header(check, problem):
@@ -62,7 +55,9 @@ def test_a_bad_option_is_refused_without_showing_a_header(check, problem):
         assert problem in error and "sesame" not in error
 
 
-@pytest.mark.parametrize("value", ["sesame", "open'sesame", "a,b;sesame", "Bearer%20sesame"])
+@pytest.mark.parametrize(
+    "value", ["sesame", "open'sesame", "a,b;sesame", "Bearer%20sesame", "open sesame", 'id="a", sig="sesame"']
+)
 def test_the_report_of_the_settings_hides_a_header(value):
     check = f"http://h/#header=X-Probe:{value}&method=HEAD"
     report = "\n".join(check_settings(load_settings(sets=[f"checks.a={check}", f"checks.b.run={check}"])))
