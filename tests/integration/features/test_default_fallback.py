@@ -136,6 +136,6 @@ def test_a_reload_starts_the_checker_only_for_a_service_with_a_port(start):
         configure(node, "services.all.tags=role=web")
         assert not isinstance(node.daemon.fallbacks, FallbackChecker)
         configure(node, "services.shop.port_tag=http")
-        assert node.daemon.fallback_results.declared == {}
+        assert [each.name for each in node.daemon.fallback_results.services] == ["shop"]
     finally:
         node.daemon.features.close()

@@ -53,6 +53,7 @@ class Site(Outputs):
         super().__init__(self.world, follow=True)
         self.results = self.world.nodes[OWN].node.views.fallback
         self.results.services = [self.status().policy.find_service("shop")]
+        self.results.declared = {"shop": "tcp://{address}"}
 
     def add(self, address, name, role="web"):
         sets = [f"node.name={name}", f"tags.role={role}", "tags.http=80", "tags.redis=6379", CACHE_CHECK]

@@ -79,6 +79,7 @@ def describe_loss(site):
 def test_a_role_is_healthy_only_if_a_check_for_it_and_all_its_ports_pass():
     def describe_checked(*services):
         site.results.services = [*map(site.status().policy.find_service, services)]
+        site.results.declared = dict.fromkeys(services, "tcp://{address}")
         site.run_checks()
         return describe_loss(site)
 
