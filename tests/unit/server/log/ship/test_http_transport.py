@@ -107,7 +107,7 @@ def test_a_bearer_token_from_a_variable(url, header, token, serve, tmp_path, mon
     assert "authorization" not in other.requests[0].headers
 
 
-@pytest.mark.parametrize("start", ["http://me:pass@h/#", "loki+http://h/?authorization=file&", "tcp://h:1?"])
+@pytest.mark.parametrize("start", ["http://h/#ca=file&", "loki+http://h/?authorization=file&", "tcp://h:1?"])
 def test_an_error_hides_a_bearer_token(start, tmp_path):
     with pytest.raises(ConfigError) as caught:
         load_sink(tmp_path, f"{start}header=Authorization:Bearer fennel")
