@@ -26,6 +26,8 @@ def files(tmp_path, monkeypatch):
         ("sh sms", "sh ./sms"),
         ("./sms", "./sms --config a.conf"),
         ("./sms --spool /", "./sms --spool ."),
+        ("./sms --config a.conf", "./sms --config mail"),
+        ("sh v1/sms", "sh ./sms"),
         ("./sms old", f"./sms {'x' * 5000}"),
     ],
 )
