@@ -13,6 +13,7 @@ def files(tmp_path, monkeypatch):
     for name in ("sms", "mail", "a.conf"):
         (tmp_path / name).write_text("text\n")
     (tmp_path / "old.lock").touch()
+    (tmp_path / "deploy").write_text("#!/bin/sh\n")
 
 
 @pytest.mark.parametrize(
@@ -26,7 +27,9 @@ def files(tmp_path, monkeypatch):
         ("sh sms", "sh ./sms"),
         ("./sms", "./sms --config a.conf"),
         ("./sms --spool /", "./sms --spool ."),
-        ("./sms --config a.conf", "./sms --config mail"),
+        ("./deploy a.conf", "./deploy mail"),
+        ("./deploy -c a.conf", "./deploy -c mail"),
+        ("./sms test", "./sms prod"),
         ("sh v1/sms", "sh ./sms"),
         ("./sms old", f"./sms {'x' * 5000}"),
     ],
@@ -43,7 +46,7 @@ def test_new_arguments_leave_the_program_the_same(before, after):
         ("sh sms", "sh mail"),
         ("any-launcher --user app old.lock sms 1", "any-launcher --user app old.lock mail 1"),
         ("sh deleted.sh", "sh mail"),
-        ("timeout 10 cat", "timeout 10 tee"),
+        ("bash --login sms", "bash --login mail"),
     ],
 )
 def test_another_file_is_another_program(before, after):
