@@ -305,8 +305,8 @@ class Cluster(Members):
     def leave(self) -> None:
         """Make the node leave the cluster gracefully and stop, even if this program only attached to it.
 
-        If this Cluster started the node, its peers do not expect it back, unless the call comes while an
-        exception is being handled, as in `finally`. The Cluster is closed afterwards.
+        If this Cluster started the node, its peers do not expect it back, unless the caller is handling an
+        `Exception`, as in `finally`. The Cluster is closed afterwards.
 
         >>> Cluster().leave()
         """

@@ -38,6 +38,7 @@ CONNECT_S = 2.0  # how long to retry while the node's listen backlog is full
 _CONNECT_EVERY_S = 0.02
 SOCKETS_MAX = 256
 LINE_MAX_BYTES = 32_768  # of a request; fits the longest command, even with every character escaped
+STOPPING_REFUSAL = "{} is stopping"  # the answer to a command that was not run, with the address
 _TEMP_DIRECTORIES = ("/tmp", "/dev/shm")
 EXPECTED_PRIVATE = "expected a directory that you own, with mode 0700"
 

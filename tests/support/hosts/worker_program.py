@@ -15,7 +15,6 @@ if __name__ == "__main__":
         cluster.set_tags(late="tag")
         cluster.set_state(7)
         while True:
-            cluster.set_tags(role="worker")  # commands must survive a move of the node too
             me = cluster.me
             view = {
                 "address": me.address,
@@ -26,4 +25,6 @@ if __name__ == "__main__":
             }
             path.with_suffix(".new").write_text(json.dumps(view))
             path.with_suffix(".new").replace(path)
-            time.sleep(0.2)
+            for _ in range(10):  # commands must survive a move of the node
+                cluster.set_tags(role="worker")
+                time.sleep(0.02)
