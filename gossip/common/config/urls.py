@@ -142,7 +142,9 @@ def read_headers(options: Options, *, has_user: bool) -> Options:
     """
     headers = (text.split(":", 1) for option, text in options if option == "header")
     replaced = "authorization" if has_user else ""
-    return tuple((name, value.strip()) for name, value in headers if value and name.lower() != replaced)
+    return tuple(
+        (name, value.strip()) for name, value in headers if value.strip() and name.lower() != replaced
+    )
 
 
 def parse_command_line(text: str, expected: str) -> tuple[str, ...]:

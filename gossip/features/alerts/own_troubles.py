@@ -24,7 +24,7 @@ _AFTER_S: Final[Mapping[AnnouncedKind, float]] = {
     "service_unhealthy": 20.0,  # longer than a restart of gossipd on the only host
     "service_fallback": 60.0,  # a host that reboots has stopped its application by then
     "fallback_broken": 20.0,
-    "receiver": 15.0,  # another sender may yet deliver the alert
+    "receiver": 0.0,  # a repeated attempt has failed, so the other senders have had their turn
     "unsaved": 60.0,
     "internal_error": 60.0,
     "certificate_expiring": 0.0,

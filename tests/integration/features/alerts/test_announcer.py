@@ -376,7 +376,7 @@ def test_a_problem_must_last(site, problem, seconds, name):
         assert site.after(1) == []
 
 
-def test_a_receiver_must_fail_for_fifteen_seconds(site, monkeypatch):
+def test_a_failing_receiver_is_announced_at_once(site, monkeypatch):
     site.start_web()
     unserved = {"gossipd:receiver:exec:sms id 1f2e3d": "exit status 1"}
     with monkeypatch.context() as patch:
@@ -384,7 +384,7 @@ def test_a_receiver_must_fail_for_fifteen_seconds(site, monkeypatch):
             unserved_receivers=lambda: unserved, failing_receivers=dict, snapshot=lambda: Raw(b"{}")
         )
         patch.setattr(site.lb.daemon, "notifier", notifier)
-        assert (site.after(14), site.after(1)) == ([], ["receiver:exec:sms id 1f2e3d"])
+        assert site.after(1) == ["receiver:exec:sms id 1f2e3d"]
         unserved.clear()
         assert site.after(1) == []
 
