@@ -40,4 +40,4 @@ def test_attach_looks_for_the_node_without_its_variables(tmp_path, monkeypatch):
     monkeypatch.setattr("gossip.ops.attach.default_file_path", lambda: str(tmp_path / "a.toml"))
     monkeypatch.setattr("gossip.ops.attach.open_client", connect := Mock(side_effect=SocketError("no node")))
     _open_shell("a")
-    connect.assert_called_once_with("a")
+    connect.assert_called_once_with("a", only_reads=False)

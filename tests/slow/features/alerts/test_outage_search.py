@@ -15,6 +15,6 @@ def test_a_random_scenario_causes_no_wrong_alert(seed: int) -> None:
 def test_the_search_detects_nodes_that_ignore_delivery_claims(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(IncidentTracker, "record_claim", lambda *_: None)
+    monkeypatch.setattr(IncidentTracker, "record_claim", lambda *_: 0.0)
     story = run_steps(1, [(0.0, "crash", (2, True)), (60.0, "boot", (2,))])
     assert any("got these alerts: ['lost', 'lost'" in problem for problem in story.problems)
