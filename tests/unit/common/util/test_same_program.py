@@ -1,5 +1,6 @@
 """Which edits of a command make it another program."""
 
+import os
 import shlex
 
 import pytest
@@ -13,7 +14,11 @@ def files(tmp_path, monkeypatch):
     for name in ("sms", "mail", "a.conf"):
         (tmp_path / name).write_text("text\n")
     (tmp_path / "old.lock").touch()
-    (tmp_path / "deploy").write_text("#!/bin/sh\n")
+    (tmp_path / "bin").mkdir()
+    monkeypatch.setenv("PATH", f"{tmp_path}/bin:{os.environ['PATH']}")
+    for name in ("deploy", "bin/up", "bin/down"):
+        (tmp_path / name).write_text("#!/bin/sh\n")
+        (tmp_path / name).chmod(0o755)
 
 
 @pytest.mark.parametrize(
@@ -30,6 +35,8 @@ def files(tmp_path, monkeypatch):
         ("./deploy a.conf", "./deploy mail"),
         ("./deploy -c a.conf", "./deploy -c mail"),
         ("./sms test", "./sms prod"),
+        ("sh sms --config a.conf", "sh sms --config mail"),
+        ("timeout 60 up a.conf", "timeout 60 up mail"),
         ("sh v1/sms", "sh ./sms"),
         ("./sms old", f"./sms {'x' * 5000}"),
     ],
@@ -45,6 +52,8 @@ def test_new_arguments_leave_the_program_the_same(before, after):
         ("./sms", "./mail"),
         ("sh sms", "sh mail"),
         ("any-launcher --user app old.lock sms 1", "any-launcher --user app old.lock mail 1"),
+        ("timeout 60 up", "timeout 60 down"),
+        ("env /bin/sh sms", "env /bin/sh mail"),
         ("sh deleted.sh", "sh mail"),
         ("bash --login sms", "bash --login mail"),
     ],
