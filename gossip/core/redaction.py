@@ -107,7 +107,7 @@ def redact_setting(value: object) -> object:
     if isinstance(value, tuple):
         return tuple(map(redact_setting, value))
     if isinstance(value, SecretUrls) and not value.startswith("exec:"):
-        ca = re.findall(r"[#&](ca=[^&]*)", value)[-1:]  # `doctor` needs it
+        ca = re.findall(r"(?:^|&)(ca=[^&]*)", value.partition("#")[2])[-1:]  # `doctor` needs it
         return "#".join([redact_to_hosts(value), *ca])
     if isinstance(value, SecretUrls | CommandOrUrl):
         return redact_command_or_url(value)
