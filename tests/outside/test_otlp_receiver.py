@@ -53,6 +53,8 @@ def test_every_event_passes_through_a_collector(encoding: str, tmp_path: Path) -
             parse_timestamp_ns(event.pop("ts")),
             event.pop("level"),
         )
+        if "status" in event:  # Datadog would take that for the level
+            event |= {"level": record.severity_text, "msg": f"{event['event']}: {event['status']}"}
         assert attributes(record.attributes) == {
             name: each for name, each in event.items() if each is not None
         }
