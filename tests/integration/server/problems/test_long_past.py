@@ -51,7 +51,7 @@ def build_node(departures, members=0):
 
 
 def run_doctor(node, monkeypatch, capsys, *options):
-    def request(do, line=""):
+    def request(do, line="", **_):
         return {"lines": run_command(node, line).lines if do == "run" else (), "verdict": {}}
 
     monkeypatch.setattr(doctor, "_contact_peers", lambda *_: [])

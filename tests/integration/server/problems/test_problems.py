@@ -298,7 +298,7 @@ def read_page(batches):
 
 
 def run_doctor(node, monkeypatch):
-    def request(do, line=""):
+    def request(do, line="", **_):
         return {"lines": run_command(node, line).lines if do == "run" else (), "verdict": {}}
 
     monkeypatch.setattr(doctor, "_contact_peers", lambda *_: [])
