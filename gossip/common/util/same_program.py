@@ -1,47 +1,33 @@
 """Decide whether an edited hook or alert receiver still runs the same program."""
 
-import os
-import shutil
+import re
 from collections.abc import Sequence
 
-from gossip.common.util.disk import call_disk
+# Programs that only run another one.
+_LAUNCHER = re.compile(
+    r"(.*/)?(env|sudo|nice|timeout|flock|(ba|da|k|z)?sh|(python|perl|ruby|node|php)[\d.]*)"
+)
+_SCRIPT = re.compile(r"[\w./~-]+\.(sh|bash|py|pl|rb|js|php)|[\w./~-]*/s?bin/[\w.-]+")
+_INLINE_OPTION = re.compile(r"-[a-z]*c")
 
 
 def is_same_program(before: Sequence[str], after: Sequence[str]) -> bool:
-    """Return whether two commands have the same first word, and the edit has not replaced their script.
+    """Return whether two commands have the same first word and, behind a launcher, the same script."""
+    return _find_program(before) == _find_program(after)
 
-    The queued events of `sudo sh deploy.sh` must not go to `sudo sh rollback.sh`. But a wrong "no" loses
-    them, so a script may move to another directory, and its own arguments never count.
+
+def _find_program(command: Sequence[str]) -> tuple[str, ...]:
+    """Return the program of a command, and the script behind a launcher if a word clearly names one.
+
+    The events that were queued for `sh deploy.sh` must not go to `sh rollback.sh`. But a wrong guess loses
+    events, so any other word counts as an argument: a lock file, a URL, and the inline script of `sh -c`.
+    Looking at the files is no better, because a script and a settings file are both text.
     """
-    if before[0] != after[0]:
-        return False
-    removed = _list_own_arguments(before, after)
-    added = _list_own_arguments(after, before)
-    if not (removed and added):
-        return True
-    try:
-        old, new = call_disk(after[0], lambda: (_find_script(before), _find_script(after)), may_yield=False)
-    except OSError:  # such as a hung disk; any of the words may then be the script
-        return False
-    return old not in removed and new not in added
-
-
-def _list_own_arguments(command: Sequence[str], other: Sequence[str]) -> list[str]:
-    """Return the arguments whose base names `other` lacks."""
-    names = {*map(os.path.basename, other)}
-    return [word for word in command[1:] if os.path.basename(word) not in names]
-
-
-def _find_script(command: Sequence[str]) -> str | None:
-    """Return the first word that names a program with `#!`, or a file that is neither empty nor a program.
-
-    An empty file is a lock, as for `flock`. A program without `#!` may be a launcher, such as `/bin/sh`.
-    """
-    for word in command:
-        if program := shutil.which(word):
-            with open(program, "rb") as file:
-                if file.read(2) == b"#!":
-                    return word
-        elif os.path.isfile(word) and os.path.getsize(word):
-            return word
-    return None
+    program, *arguments = command
+    if _LAUNCHER.fullmatch(program):
+        for word in arguments:
+            if _INLINE_OPTION.fullmatch(word):
+                break
+            if _SCRIPT.fullmatch(word) and not _LAUNCHER.fullmatch(word):
+                return program, word.rpartition("/")[2]  # another path may lead to the same script
+    return (program,)

@@ -12,6 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.common.config.hooks import HEALTH_EVENTS, parse_hook, split_hooks
+from gossip.common.util.same_program import _find_program
 from gossip.core import events as ev
 from gossip.core.host import DisplacedHost
 from gossip.core.membership.feed import HostChange
@@ -655,6 +656,27 @@ def test_a_queue_stays_with_the_script_behind_a_launcher(node, launcher, edited,
     (node.folder / "go").touch()
     node.wait(3)
     assert (node.folder / f"{edited.split()[0]}.out").read_text() == expected
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_same"),
+    [
+        ("env T=old /a.sh", "env T=new /a.sh", True),
+        ("env /opt/a", "env T=/b.sh /opt/a", True),
+        ("timeout 10 /a.sh", "timeout 20 /a.sh", True),
+        ("timeout 10 curl http://a/x.php", "timeout 10 curl http://b/x.php", True),
+        ("flock /old.lock /a.sh", "flock /new.lock /a.sh", True),
+        ("sh -c 'cat >/a.log'", "sh -c 'cat >/b.log'", True),
+        ("bash -ec /a.sh", "bash -ec '/a.sh && /b.sh'", True),
+        ("/opt/run a.sh", "/opt/run b.sh", True),
+        ("sh a.sh", "sh /opt/a.sh", True),
+        ("flock /lock /a.sh", "flock /lock /b.sh", False),
+        ("sudo /usr/bin/python3 a.py", "sudo /usr/bin/python3 b.py", False),
+        ("sudo -u app /usr/local/bin/deploy", "sudo -u app /usr/local/bin/rollback", False),
+    ],
+)
+def test_only_another_script_makes_an_edited_hook_a_new_one(old, new, is_same):
+    assert (_find_program(parse_hook(old).program) == _find_program(parse_hook(new).program)) == is_same
 
 
 def test_the_log_has_no_arguments_and_no_text_but_tells_hooks_apart(node: HookedNode) -> None:
