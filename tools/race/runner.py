@@ -383,17 +383,18 @@ def _simulate_overload(cluster: RaceCluster) -> float:
 def _form_cluster(cluster: RaceCluster, addresses: Sequence[str]) -> tuple[float, float]:
     """Start the seed node, then all others at once, and wait until they converge.
 
-    Return the seconds from the last start until then, and the CPU seconds that the seed took to start.
+    Return the seconds from the seed's start until then, and the CPU seconds that the seed took to start.
     """
     seed, *others = addresses
     cpu_s = 0.0
+    began = time()
     for started in ([seed], others):
         for address in started:
             cluster.start(address, seed)
         if cluster.wait(cluster.all_listen_at) == inf:
             raise RaceError(f"not all nodes listened within {_WAIT_S:.0f} s")
         cpu_s = cpu_s or cluster.total_cpu_s()
-    return cluster.wait(cluster.converged_since) - cluster.all_listen_at(), cpu_s
+    return cluster.wait(cluster.converged_since) - began, cpu_s
 
 
 def _measure_idle(cluster: RaceCluster, rest_s: float) -> tuple[float, float, float]:

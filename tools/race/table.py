@@ -41,15 +41,13 @@ class RaceResult(NamedTuple):
     measurements: Measurements
 
 
-def _baseline_row(subject: str, limit: float, *, is_only_for_tls: bool = False) -> RaceRow:
+def _baseline_row(subject: str, limit: float) -> RaceRow:
     """Return a row that divides a measurement by that of the baseline."""
-    limits = (inf if is_only_for_tls else limit, limit)
-    return RaceRow(f"{subject}, relative to release {BASELINE_VERSION}", "{:.2f}".format, limits)
+    return RaceRow(f"{subject}, relative to release {BASELINE_VERSION}", "{:.2f}".format, (limit, limit))
 
 
 _LIFECYCLE_ROWS: Final = {
-    # In plaintext, a cluster that needs more than one tick has left some join to a later round.
-    "joined": RaceRow("the cluster forms, after all nodes have started", limits=(3, inf)),
+    "joined": RaceRow("the cluster forms, from the first start"),
     "changed": RaceRow("a change reaches all nodes"),
     "suspected": RaceRow("`kill -9`: suspected by all nodes"),
     "killed": RaceRow("`kill -9`: declared dead by all nodes"),
@@ -77,8 +75,7 @@ _MASS_START_ROWS: Final = {
 # By the key of the measurement. Nothing should get worse, so the margins are only for noise: they are narrow
 # where timers or memory decide, and wide where the scheduling of twenty processes on few cores does.
 _BASELINE_ROWS: Final = {
-    # In plaintext, it takes a fraction of a second, of which a ratio shows only noise.
-    "joined": _baseline_row("time to form the cluster", 1.5, is_only_for_tls=True),
+    "joined": _baseline_row("time to form the cluster", 1.3),
     "changed": _baseline_row("propagation time", 1.3),
     "killed": _baseline_row("detection of `kill -9`", 1.1),
     "stopped": _baseline_row("detection of a frozen process", 1.1),

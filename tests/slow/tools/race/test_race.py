@@ -124,7 +124,7 @@ def test_the_manual_shows_neither_targets_nor_earlier_releases(tmp_path, monkeyp
         "",
         "|  | gossipd, 20 nodes | gossipd with a secret, 20 nodes | kinship 0.4.0, 20 nodes |",
         "| --- | --- | --- | --- |",
-        "| the cluster forms, after all nodes have started | 0.25 s | 0.25 s | 0.25 s |",
+        "| the cluster forms, from the first start | 0.25 s | 0.25 s | 0.25 s |",
         "| a change reaches all nodes | 0.02 s (0.5 s) | 0.02 s (0.5 s) | - |",
         "| `kill -9`: declared dead by all nodes | 2.5 s | 2.5 s | timed out (timed out) |",
         "| idle CPU, share of a core | 0.12% | 0.12% | 0.12% |",
@@ -184,16 +184,34 @@ def test_memory_is_compared_with_the_baseline_and_with_plaintext() -> None:
 
 def test_forming_a_cluster_has_a_target_with_and_without_a_secret():
     results = [
-        RaceResult(system("gossipd", 0)._replace(baseline="old"), 20, {"joined": [0.2, 3.2, 3.4]}),
-        RaceResult(system("old"), 20, {"joined": [0.2]}),
+        RaceResult(system("gossipd", 0)._replace(baseline="old"), 20, {"joined": [4.2, 7.2, 7.4]}),
+        RaceResult(system("old"), 20, {"joined": [4.0]}),
         RaceResult(system("secured", 1)._replace(baseline="old secured"), 20, {"joined": [7.0, 7.7, 19]}),
-        RaceResult(system("old secured"), 20, {"joined": [2.0, 2.2, 9.0]}),
+        RaceResult(system("old secured"), 20, {"joined": [6.0, 7.0, 9.0]}),
     ]
-    report = format_report(results, 0)
-    assert (
-        "| 3.2 s (3.4 s) MISSED | 0.2 s | 7.7 s (19 s) | 2.2 s (9 s) | in plaintext at most 3 s |" in report
-    )
-    assert f"{_RELATIVE} | 16.00 | 3.50 MISSED | with TLS at most 1.50 |" in report
+    assert f"{_RELATIVE} | 1.80 MISSED | 1.10 | at most 1.30 |" in format_report(results, 0)
+
+
+def test_the_time_to_form_a_cluster_includes_the_start_of_every_node(monkeypatch):
+    class SlowStarters:
+        """Nodes that take two seconds each to listen, and list each other at once."""
+
+        now = 100.0
+
+        def start(self, address, seed):
+            self.now += 2
+
+        def all_listen_at(self):
+            return self.now
+
+        converged_since = total_cpu_s = all_listen_at
+
+        def wait(self, find):
+            return find()
+
+    cluster = SlowStarters()
+    monkeypatch.setattr(runner, "time", lambda: cluster.now)
+    assert runner._form_cluster(cluster, [A, B, C])[0] == 6
 
 
 def test_detection_is_compared_with_the_baseline(monkeypatch, capsys):
@@ -223,8 +241,7 @@ def test_the_lifecycle_is_measured_with_three_real_nodes(monkeypatch: pytest.Mon
     lifecycle = measure_lifecycle(racer, 3, changes=1, deaths=1, rest_s=3.0, rng=Random(1))
     times = [time for name in ("changed", "killed", "stopped") for time in lifecycle[name]]
     assert len(lifecycle["joined"]) == len(lifecycle["start_cpu"]) == 3
-    # Serf's lines are dated when they are read, so its last start and join may have the same time.
-    assert min(lifecycle["joined"]) >= 0 and max(lifecycle["joined"]) < inf
+    assert min(lifecycle["joined"]) > 0 and max(lifecycle["joined"]) < inf
     assert len(times) == 3 and min(times) > 0 and max(times) < inf
     assert len(lifecycle["suspected"]) == racer.logs_suspicions
     assert lifecycle["suspected"] <= lifecycle["killed"]
