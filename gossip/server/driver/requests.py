@@ -14,9 +14,9 @@ from gossip.core.effects import SendRequest
 from gossip.core.events import PullFailed, PullFinished
 from gossip.core.node import Node
 from gossip.core.wire.address import Address
-from gossip.core.wire.reply import RequestFailure
+from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.server.api import JoinReport, TableReadResult, build_join_report
-from gossip.server.driver.handlers import Execute, now
+from gossip.server.driver.handlers import Execute, now, wait_for_turn
 from gossip.server.driver.supervisor import Supervisor
 from gossip.server.driver.transport import Transport
 
@@ -46,7 +46,9 @@ class Requests:
         result = None
         try:
             with self.queues.cancellable(peer):
-                result = self._transport.send_request(request)
+                received = self._transport.send_request(request)
+                wait_for_turn(len(received.data) if isinstance(received, RawReply) else 0)
+                result = received
         finally:
             if result is None:  # it was cancelled, the node is stopping, or there is a bug
                 self._node.abandon_request(peer, now())

@@ -11,7 +11,7 @@ from gossip.core.effects import Output, SendLeave
 from gossip.core.node import Node
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
-from gossip.server.driver.handlers import Execute, find_refusal, now
+from gossip.server.driver.handlers import Execute, find_refusal, now, wait_for_turn
 from gossip.server.driver.supervisor import Supervisor
 from gossip.server.driver.transport import Transport
 from gossip.server.net.connection import Connection
@@ -78,11 +78,16 @@ class Streams:
         else:
             self._execute(begin())
         stream.run(
-            lambda lines: self._execute(self._node.handle_stream_lines(stream_id, lines, now())),
+            partial(self._deliver, stream_id),
             lambda: self._execute(self._node.handle_missed_heartbeat(stream_id, now())),
             partial(self._node.awaits_answer_on, stream_id),
         )
         self.end(stream_id)
+
+    def _deliver(self, stream_id: int, lines: list[bytes]) -> None:
+        wait_for_turn(sum(map(len, lines)))
+        if stream_id in self.open:
+            self._execute(self._node.handle_stream_lines(stream_id, lines, now()))
 
     def send(self, stream_id: int, data: bytes) -> None:
         """Queue data on a stream, if it is still open. End the stream if its send queue overflows."""
