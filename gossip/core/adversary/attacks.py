@@ -106,31 +106,12 @@ STRATEGIES: dict[str, Attack] = {}
 
 
 def register_attack(
-    name: str,
-    summary: str,
-    build_updates: UpdateBuilder | None = None,
-    *,
-    aliases: int = 0,
-    is_mute: bool = False,
-    is_eclipse: bool = False,
-    answers_ask_honestly: bool = True,
-    has_streams: bool = True,
-    is_caught: bool = False,
+    name: str, summary: str, build_updates: UpdateBuilder | None = None, *, aliases: int = 0, **flags: bool
 ) -> Callable[[ReplyBuilder], ReplyBuilder]:
     """Return a decorator that adds a reply builder to `STRATEGIES`. See `Attack` for the options."""
 
     def add(build_reply: ReplyBuilder) -> ReplyBuilder:
-        STRATEGIES[name] = Attack(
-            summary=summary,
-            build_reply=build_reply,
-            build_updates=build_updates,
-            aliases=aliases,
-            is_mute=is_mute,
-            is_eclipse=is_eclipse,
-            answers_ask_honestly=answers_ask_honestly,
-            has_streams=has_streams,
-            is_caught=is_caught,
-        )
+        STRATEGIES[name] = Attack(summary, build_reply, build_updates, aliases, **flags)
         return build_reply
 
     return add
