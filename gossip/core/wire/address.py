@@ -93,8 +93,7 @@ class Address(NamedTuple):
         if host.startswith("["):
             _check_ipv6(host[1:-1])
             return cls(host[1:-1], port)
-        _check_ipv4(host)
-        return cls(host, port)
+        raise AddressError("the IP is four numbers from 0 to 255, without leading zeros")
 
 
 def normalize_host_port(text: str, port: int | None = DEFAULT_PORT) -> str:
@@ -212,13 +211,6 @@ def _host_sort_key(host: str) -> tuple[int, int]:
         return 6, int(ipaddress.IPv6Address(host))
     first, second, third, fourth = map(int, host.split("."))  # `ipaddress` takes five times as long
     return 4, first << 24 | second << 16 | third << 8 | fourth
-
-
-def _check_ipv4(host: str) -> None:
-    """Raise AddressError unless `host` is a canonical unicast IPv4 address."""
-    if not _IPV4.fullmatch(host):
-        raise AddressError("the IP is four numbers from 0 to 255, without leading zeros")
-    _check_unicast(host)
 
 
 def _check_unicast(host: str) -> None:
