@@ -51,22 +51,11 @@ MAX_TAGS_BYTES = 512
 MAX_NAME_CHARS = 64  # characters
 _HEALTH_FIELD_BYTES = 200  # what the other fields leave of `MAX_RECORD_BYTES`
 _NAME_BYTES = 64  # in the name field; the remainder overflows into a tag
-_TEXT = rb"[\x21-\x7e]"
-EXTRA_FIELDS_PATTERN = rb"(?: " + _TEXT + rb"+)*"  # fields that later versions add
+EXTRA_FIELDS_PATTERN = rb"(?: [!-~]+)*"  # fields that later versions add
 _LINE = re.compile(
-    rb"#word (" + _TEXT + rb"{3,47}) ([1-9][0-9]{0,14}) ([0-9]) (here|leaving) (" + _TEXT + rb"{1,64}) "
-    rb"("
-    + _TEXT
-    + rb"{1,512})"
-    + rb"(?: (gossipd\.(?:failing|ill)="
-    + _TEXT
-    + rb"*))?"
-    + EXTRA_FIELDS_PATTERN
-    + rb" ("
-    + KEY_PATTERN
-    + rb") ("
-    + SIGNATURE_PATTERN
-    + rb")"
+    rb"#word ([!-~]{3,47}) ([1-9][0-9]{0,14}) ([0-9]) (here|leaving) ([!-~]{1,64}) ([!-~]{1,512})"
+    rb"(?: (gossipd\.(?:failing|ill)=[!-~]*))?"
+    rb"%s (%s) (%s)" % (EXTRA_FIELDS_PATTERN, KEY_PATTERN, SIGNATURE_PATTERN)
 )
 _EMPTY_FIELD = "-"
 _PROBLEM_MARK = PROBLEM_PREFIX.encode("ascii")
@@ -216,12 +205,10 @@ def add_metadata(
     metadata[_STARTED_TAG] = str(started_at or "")
     metadata[RECEIVERS_TAG] = receivers
     for tag, value in metadata.items():
-        if value and not check_tags_size({**wire_tags, tag: value}):
+        if value and _fits_record({**wire_tags, tag: value}):
             wire_tags = {**wire_tags, tag: value}
     if health_failure is not None:
-        health_tags = encode_health_tags(
-            health_failure, lambda extra: not check_tags_size({**wire_tags, **extra})
-        )
+        health_tags = encode_health_tags(health_failure, lambda extra: _fits_record({**wire_tags, **extra}))
         wire_tags = {**wire_tags, **health_tags}
     return wire_tags
 
