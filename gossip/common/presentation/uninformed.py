@@ -6,14 +6,11 @@ exception is a host of the drained one's role that left: that is a reboot or a s
 """
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 from gossip.common.presentation.outage_text import list_names
 from gossip.core.text import printable
 from gossip.core.views.selection import Condition
-
-if TYPE_CHECKING:
-    from msgspec import UnsetType
 
 # A member that was lost this long after a drain began has applied it. A death is noticed late.
 _INFORMED_AFTER_S: Final = {"left": 5.0, "dead": 60.0}
@@ -27,11 +24,7 @@ class _Host(Condition, Protocol):
     @property
     def name(self) -> str | None: ...
     @property
-    def tags(self) -> Mapping[str, str]: ...
-    @property
     def state(self) -> int | None: ...
-    @property
-    def expected_back(self) -> bool | UnsetType: ...
 
 
 def is_uninformed(host: _Host, tags: Mapping[str, str], drained_s: float) -> bool:
