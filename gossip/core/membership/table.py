@@ -68,21 +68,17 @@ class MemberTable:
 
     def entry_of(self, address: Address) -> Entry | None:
         """Return the entry of a member or of this node, or None."""
+        if address == self.local_record.address:
+            return self.local_record.entry
         member = self.members.get(address)
-        return (
-            self.local_record.entry
-            if address == self.local_record.address
-            else member.entry
-            if member
-            else None
-        )
+        return member.entry if member else None
 
     def record_of(self, address: Address) -> Record | None:
         """Return the record of a native member or of this node, or None."""
+        if address == self.local_record.address:
+            return self.local_record
         member = self.members.get(address)
-        return (
-            self.local_record if address == self.local_record.address else member.record if member else None
-        )
+        return member.record if member else None
 
     def find_by_name(self, name: str) -> Iterator[Address]:
         """Yield the addresses of the nodes with this name, beginning with this node if it matches."""

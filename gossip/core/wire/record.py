@@ -244,12 +244,9 @@ def _parse_record_cached(line: bytes) -> Record | None:
         return None
     tags = parse_tags(fields[6].decode("ascii"))
     started_at = int(tags.pop(_STARTED_TAG)) if _SECONDS.fullmatch(tags.get(_STARTED_TAG, "")) else None
-    name = fields[5].decode("ascii")
-    name = (
-        ""
-        if name == _EMPTY_FIELD
-        else unquote(name) + _decode_name_overflow(tags.pop(_NAME_OVERFLOW_TAG, ""))
-    )
+    name = ""
+    if (name_field := fields[5].decode("ascii")) != _EMPTY_FIELD:
+        name = unquote(name_field) + _decode_name_overflow(tags.pop(_NAME_OVERFLOW_TAG, ""))
     health_tags: dict[str, str] = {tag: tags.pop(tag) for tag in (UNHEALTHY_TAG, FAILING_TAG) if tag in tags}
     receivers = tags.pop(RECEIVERS_TAG, "")
     if fields[7]:
