@@ -8,6 +8,7 @@ Bans are remembered too. Otherwise a member that behaves during its retries, and
 every ten seconds.
 """
 
+from collections import defaultdict
 from math import inf
 
 from msgspec import Struct
@@ -36,12 +37,12 @@ class Reputation:
 
     def __init__(self, settings: LiveSettings) -> None:
         self._settings = settings
-        self._conduct: dict[Address, _Conduct] = {}
+        self._conduct: defaultdict[Address, _Conduct] = defaultdict(_Conduct)
         self._penalised: set[Address] = set()  # as of the last `expire`
 
     def strike(self, peer: Address, mono: float) -> int:
         """Add a strike, and return the number of active strikes. Each expires after `strike_decay_s`."""
-        conduct = self._conduct_of(peer)
+        conduct = self._conduct[peer]
         conduct.strikes = [*self._active_strikes(conduct.strikes, mono), mono]
         return len(conduct.strikes)
 
@@ -50,7 +51,7 @@ class Reputation:
 
         The caller gives the strike. Hints that are disproved while the source is distrusted do not count.
         """
-        conduct = self._conduct_of(source)
+        conduct = self._conduct[source]
         if conduct.distrusted_until > mono:
             return False
         conduct.false_hints[subject] = mono
@@ -62,11 +63,11 @@ class Reputation:
 
     def note_unconfirmed_hint(self, source: Address, subject: Address, mono: float) -> None:
         """Ignore `source` on `subject` for a while, after a needless probe. The source may be honest."""
-        self._conduct_of(source).unconfirmed_hints[subject] = mono
+        self._conduct[source].unconfirmed_hints[subject] = mono
 
     def note_contradiction(self, peer: Address, mono: float) -> None:
         """Record that `peer` served a false entry about this node, which cannot be proved to other nodes."""
-        self._conduct_of(peer).contradicted_until = mono + self._distrust_s
+        self._conduct[peer].contradicted_until = mono + self._distrust_s
 
     def has_contradicted(self, peer: Address, mono: float) -> bool:
         """Return whether `peer` served a false entry about this node within `attention.distrust_s`."""
@@ -93,7 +94,7 @@ class Reputation:
 
     def note_ban(self, peer: Address, mono: float) -> int:
         """Replace all offences of `peer` by a ban. Return the number of its earlier bans that still count."""
-        earlier = self._conduct_of(peer).bans
+        earlier = self._conduct[peer].bans
         self._conduct[peer] = _Conduct(bans=earlier + 1, banned_at=mono)
         return earlier
 
@@ -119,9 +120,6 @@ class Reputation:
             if any(self.penalties(peer, mono)) or self.has_contradicted(peer, mono)
         }
         return before ^ self._penalised
-
-    def _conduct_of(self, peer: Address) -> _Conduct:
-        return self._conduct.setdefault(peer, _Conduct())
 
     def _active_strikes(self, strikes: list[float], mono: float) -> list[float]:
         return [at for at in strikes if mono - at < self._settings.current.blacklist.strike_decay_s]
