@@ -321,16 +321,12 @@ def _warn(log: EventLog, settings: Settings, warnings: Mapping[str, Event | None
         if event is not None:
             log.bind(settings.node.advertise or settings.node.listen).emit(event)
         if may_drop_warnings or not is_among_log_lines:
-            _print_warning(f"warning: {text}")
+            print_error(f"warning: {text}", "warning")
 
 
 def _is_at_terminal() -> bool:
     """Return whether a person reads standard error, or uses the shell so that there is no default log."""
     return sys.stderr.isatty() or (sys.stdin.isatty() and sys.stdout.isatty())
-
-
-def _print_warning(text: str) -> None:
-    print_error(text, "warning")
 
 
 def _print_attach_hint(opened: ExitStack, first: Daemon, headline: str) -> None:
@@ -345,7 +341,7 @@ def _start_log_shipping(first: Daemon, log: EventLog, router: LogRouter) -> Sink
 
     def print_unless_logged(line: str) -> None:
         if not logs_to_stdio(first.config.current.log):
-            _print_warning(line)
+            print_error(line, "warning")
 
     sink_status = SinkStatus(log.bind(str(first.address)), print_unless_logged)
     first.failing_sinks = sink_status.failing

@@ -7,7 +7,7 @@ by address). Both are built from a `MemberRow`.
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from math import inf
 
@@ -82,7 +82,7 @@ class TemplateMember:
 
 def members_from_view(view: ClusterView) -> tuple[list[TemplateMember], list[TemplateMember]]:
     """Return the live members and the tombstones in a node's view, each sorted by address."""
-    rows = _sort_rows(view.rows)
+    rows = sorted(view.rows, key=lambda row: Address.parse(row.address).sort_key)
     policy = view.policy
     live = [row for row in rows if row.is_live]
     tombstones = _members_from_rows([row for row in rows if not row.is_live], policy)
@@ -101,10 +101,6 @@ def list_former(view: ClusterView) -> list[TemplateMember]:
 def find_view_lifetime_s(view: ClusterView) -> float:
     """Return after how long a selection from this view may change without any update from the node."""
     return min(filter(None, map(find_departure_left_s, view.rows)), default=inf)
-
-
-def _sort_rows(rows: Iterable[MemberRow]) -> list[MemberRow]:
-    return sorted(rows, key=lambda row: Address.parse(row.address).sort_key)
 
 
 def _members_from_rows(rows: Sequence[MemberRow], policy: Policy) -> list[TemplateMember]:

@@ -54,9 +54,6 @@ class LocalLag:
         self.stalled_at = now
         return Stall.USUAL if is_usual else Stall.UNUSUAL
 
-    def observe_cluster_size(self, nodes: int) -> None:
-        self.cluster_size = nodes
-
     @property
     def is_overloaded(self) -> bool:
         """Whether this node gets so little CPU that it allows its peers extra time, and sends less."""

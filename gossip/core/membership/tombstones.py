@@ -111,17 +111,13 @@ class Tombstones:
         tombstone = self._by_address.get(address)
         return tombstone is not None and tombstone.is_banned
 
-    def lost(self) -> Iterator[Tombstone]:
-        """Yield the lost members, oldest first."""
-        return iter(self._lost.values())
-
     def lost_on_network(self, address: Address) -> list[Address]:
         """Return the lost members that share the IPv4 address or IPv6 /64 of `address`."""
         return list(self._lost_by_network.get(address.network, ()))
 
     def lost_with(self, tombstone: Tombstone) -> list[Tombstone]:
         """Return the members that were lost within a minute of `tombstone`."""
-        return [other for other in self.lost() if abs(other.since - tombstone.since) < _SAME_OUTAGE_S]
+        return [other for other in self._lost.values() if abs(other.since - tombstone.since) < _SAME_OUTAGE_S]
 
     def latest_lost(self) -> list[Tombstone]:
         """Return the most recently lost member and those lost within a minute of it."""

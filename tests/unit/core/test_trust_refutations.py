@@ -299,7 +299,7 @@ def test_an_overloaded_node_forwards_a_refutation_only_along_the_suspicion(situa
 @pytest.mark.parametrize(("nodes", "silent_s"), [(20, 10.0), (60, 20.0), (150, 30.0)])
 def test_the_grace_period_grows_with_the_cluster(nodes, silent_s):
     world = Observer(knows_uptime=False)
-    world.node.membership.detector.lag.observe_cluster_size(nodes)
+    world.node.membership.detector.lag.cluster_size = nodes
     world.receive(world.to_b, world.refutation(A))
     assert silent_s <= world.time_until_death(TIMED_OUT, 32.0) < silent_s + 0.7
 

@@ -30,7 +30,7 @@ PEERS = [nth_address(number) for number in range(10)]
 
 def control_with_best_rtt(rtt_s: float, lag: LocalLag | None = None) -> CongestionControl:
     lag = lag or LocalLag()
-    lag.observe_cluster_size(200)
+    lag.cluster_size = 200
     control = CongestionControl(LiveSettings(Settings()), Random(1), lag)
     control.tick(0.0, waiting=99)
     for peer in PEERS:
