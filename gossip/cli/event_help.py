@@ -1,6 +1,5 @@
 """`gossipd events`: describe the events in the log, for a terminal."""
 
-import inspect
 import re
 import textwrap
 from collections.abc import Iterable, Iterator
@@ -66,7 +65,7 @@ def _explain(specs: Iterable[EventSpec]) -> Iterator[str]:
 
 def _description(spec: EventSpec) -> str:
     """Return the docstring of an event class as one line."""
-    return " ".join(inspect.cleandoc(spec.event.__doc__ or "").split())
+    return " ".join((spec.event.__doc__ or "").split())
 
 
 def _words(spec: EventSpec) -> set[str]:

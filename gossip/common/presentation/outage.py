@@ -138,10 +138,8 @@ def group_outages(
     partition = _find_partition(problems, wall) if is_isolated else []
     for group in in_slices(_group_problems(problems, partition)):
         first = group[0]
-        hosts = [each.host for each in group]
-        hosts.sort(
-            key=lambda view: view.entry.address.sort_key
-        )  # so that all nodes list them in the same order
+        # Sorted, so that all nodes list them in the same order.
+        hosts = sorted((each.host for each in group), key=lambda view: view.entry.address.sort_key)
         survivors = live  # shared, because a day of autoscaling leaves thousands of outages
         if affected := {view.host_id for view in hosts if not view.tombstone_status}:
             survivors = [view for view in live if view.host_id not in affected]

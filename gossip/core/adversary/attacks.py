@@ -447,7 +447,7 @@ _DIRECTIVES = (
 def _build_injection_updates(context: AttackContext) -> bytes:
     """Return malformed directives and injection payloads to send on streams."""
     lines = [*_DIRECTIVES, *_POISON][: context.max_update_lines]
-    return context.build_updates(()) + b"\n".join(lines) + b"\n\n"
+    return b"\n".join(lines) + b"\n\n"
 
 
 @register_attack("inject", "hide escapes, JSON and control bytes among valid lines", _build_injection_updates)
