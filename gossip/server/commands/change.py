@@ -8,7 +8,7 @@ import re
 from functools import partial
 from time import time
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from gossip.common.presentation.outage_text import list_names
 from gossip.common.presentation.phrases import escape_text
@@ -86,16 +86,7 @@ def _join(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResul
     """Run `join`: pull from the peer, wait for the outcome, and succeed only if it is now a member."""
     report = node.join(_require_other_node(node, _resolve_join_target(node, args[0]), "join"))
     is_member = report.state is not None
-    fields = {
-        "address": report.address,
-        "failure": report.failure,
-        "state": report.state,
-        "entries": report.entries,
-        "is_blacklisted": report.is_blacklisted,
-        "against": report.against,
-        "detail": report.detail,
-        "is_member": is_member,
-    }
+    fields = asdict(report) | {"is_member": is_member}
     unsaved = node.save() if is_member else ""
     return _change_result(json, as_text.format_join_report(report), fields, ok=is_member, unsaved=unsaved)
 

@@ -8,6 +8,7 @@ from functools import partial
 import gevent
 from gevent import Greenlet, GreenletExit
 from gevent.pool import Group
+from msgspec.structs import replace
 
 from gossip.common.util.slices import enable_time_slicing, in_slices
 from gossip.core.effects import SendRequest
@@ -15,7 +16,7 @@ from gossip.core.events import PullFailed, PullFinished
 from gossip.core.node import Node
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RequestFailure
-from gossip.server.api import JoinReport, TableReadResult, build_join_report
+from gossip.server.api import JoinReport, TableReadResult
 from gossip.server.driver.handlers import Execute, now
 from gossip.server.driver.supervisor import Supervisor
 from gossip.server.driver.transport import Transport
@@ -67,7 +68,11 @@ class Requests:
         if not isinstance(finished, PullFinished | PullFailed):  # the request never started, or was killed
             return JoinReport(str(address), "the node is stopping")
         entry = self._node.table.entry_of(address)
-        return build_join_report(finished, None if entry is None else entry.state, address in tombstones)
+        state = None if entry is None else entry.state
+        report = JoinReport(str(finished.peer), state=state, is_blacklisted=address in tombstones)
+        if isinstance(finished, PullFailed):
+            return replace(report, failure=_describe_failure(finished))
+        return replace(report, entries=finished.entries, against=finished.against, detail=finished.detail)
 
     def read_table(self, address: Address) -> TableReadResult:
         """Read a peer's table. Callers share a read that is still queued, so the queue cannot grow."""
@@ -85,11 +90,14 @@ class Requests:
         result = self._transport.fetch_table(peer)
         duration_ms = round(1000 * (time.monotonic() - began), 3)
         if isinstance(result, RequestFailure):
-            failure = f"{result.reason}: {result.detail}" if result.detail else result.reason
-            return TableReadResult(peer, duration_ms, result.received, failure)
+            return TableReadResult(peer, duration_ms, result.received, _describe_failure(result))
         enable_time_slicing()
         inspection = self._node.inspect(peer, result, now(), in_slices)
         return TableReadResult(peer, duration_ms, len(result.data), end=result.end, inspection=inspection)
+
+
+def _describe_failure(failure: PullFailed | RequestFailure) -> str:
+    return f"{failure.reason}: {failure.detail}" if failure.detail else failure.reason
 
 
 class PeerRequests:
