@@ -62,12 +62,8 @@ def _set(node: NodeApi, args: list[str], *, changed: bool = False, json: bool = 
     if find_setting_type(find_owning_key(key)) is None:
         raise _unknown_setting_error(node, key)
     change = _apply_change(node, key, text)
-    result = _settings_change_result(change, json) or CommandResult(
-        (f"{escape_text(key)} is already {escape_input(value)}",)
-    )
-    if change.is_temporary:
-        result = replace(result, warning=_UNTIL_RELOAD)
-    return result if json else _add_warnings(result, change)
+    result = _report_change(change, json, f"{escape_text(key)} is already {escape_input(value)}")
+    return replace(result, warning=_UNTIL_RELOAD) if change.is_temporary else result
 
 
 def _apply_change(node: NodeApi, key: str, text: str) -> ConfigChange:
@@ -91,21 +87,11 @@ def _apply_change(node: NodeApi, key: str, text: str) -> ConfigChange:
 @command("reload", "reload the settings file", group=CHANGE, reports="settings")
 def _reload(node: NodeApi, args: list[str], *, json: bool = False) -> CommandResult:
     """Run `reload`: read the settings again, and show the changes and any warnings about the new values."""
-    change = node.config.reload()
-    result = _settings_change_result(change, json, "not reloaded: ") or CommandResult(
-        ("nothing has changed",)
-    )
-    return result if json else _add_warnings(result, change)
+    return _report_change(node.config.reload(), json, "nothing has changed", "not reloaded: ")
 
 
-def _add_warnings(result: CommandResult, change: ConfigChange) -> CommandResult:
-    """Append the warnings about the new settings to a text result."""
-    warnings = [f"warning: {warning}" for warning in change.warnings]
-    return replace(result, lines=(*result.lines, *warnings))
-
-
-def _settings_change_result(change: ConfigChange, json: bool, error_prefix: str = "") -> CommandResult | None:
-    """Report which settings changed and which need a restart. For text output, return None if none did.
+def _report_change(change: ConfigChange, json: bool, if_same: str, error_prefix: str = "") -> CommandResult:
+    """Report which settings changed or need a restart, or else the line `if_same`, and any warnings.
 
     If the change was rejected, raise UsageError or CommandError with `error_prefix` before the reason.
     """
@@ -128,7 +114,8 @@ def _settings_change_result(change: ConfigChange, json: bool, error_prefix: str 
     lines += [
         f"{key}: needs a restart, still {format_setting(value)}" for key, value, _ in change.needs_restart
     ]
-    return CommandResult(tuple(lines)) if lines else None
+    warnings = [f"warning: {warning}" for warning in change.warnings]
+    return CommandResult((*(lines or [if_same]), *warnings))
 
 
 def _parse_assignment(args: Sequence[str]) -> str | None:
