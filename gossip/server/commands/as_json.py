@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from gossip.common.util.slices import in_slices
-from gossip.core.views.models import MemberView, NodeStatus, round_seconds
+from gossip.core.views.models import MemberView, round_seconds
 from gossip.core.wire.entry import Entry
 from gossip.server.commands.as_text import DATA, StyledLine
 
@@ -28,17 +28,6 @@ def encode_line(value: JsonObject | Sequence[JsonObject]) -> StyledLine:
 def entry_fields(entry: Entry) -> JsonObject:
     """Return the JSON object for a legacy entry: its address, state and timestamp."""
     return {"address": str(entry.address), "state": entry.state, "timestamp": entry.timestamp}
-
-
-def status_fields(status: NodeStatus) -> JsonObject:
-    """Return the basic keys of `status --json`: the local node's entry, member counts and modes."""
-    return entry_fields(status.own) | {
-        "members": status.members,
-        "blacklisted": status.blacklisted,
-        "strategy": status.strategy,
-        "round": status.round,
-        "trust": status.trust,
-    }
 
 
 def member_fields(view: MemberView) -> JsonObject:

@@ -113,7 +113,12 @@ def status_fields(node: NodeApi, state: ClusterState | None) -> as_json.JsonObje
     if state is not None:
         health = _count_by_health([*state.members, *state.tombstones], member_text.format_label_key)
     return {
-        **as_json.status_fields(status),
+        **as_json.entry_fields(status.own),
+        "members": status.members,
+        "blacklisted": status.blacklisted,
+        "strategy": status.strategy,
+        "round": status.round,
+        "trust": status.trust,
         "name": local_name(node) or None,
         "version": __version__,
         "is_ready": is_ready(node),
