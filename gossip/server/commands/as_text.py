@@ -302,24 +302,21 @@ def format_toolbar(status: NodeStatus, *, is_ready: bool = True) -> str:
 
     The least important parts come first, because narrow terminals drop them.
     """
-    parts = (
-        format_state(status.own),
-        format_count(status.members, "member", "members"),
-        format_tombstone_counts(status.tombstones),
+    problems = (
         "" if is_ready else "not ready",
         escape_text(status.unhealthy_reason or ""),
         "" if status.is_reachable else "no inbound connections",
         "partitioned" if status.is_partitioned else "",
         "" if status.clock_ahead_s is None else "clock skew",
+    )
+    parts = (
+        format_state(status.own),
+        format_count(status.members, "member", "members"),
+        format_tombstone_counts(status.tombstones),
+        *problems,
         *format_lab_modes(status.strategy, status.trust),
     )
-    is_healthy = (
-        is_ready
-        and status.is_reachable
-        and not (status.is_partitioned or status.unhealthy_reason)
-        and status.clock_ahead_s is None
-    )
-    kind = BAD if status.strategy is not None else "" if is_healthy else SUSPECT
+    kind = BAD if status.strategy is not None else SUSPECT if any(problems) else ""
     return StyledLine(" | ".join(filter(None, parts)), kind)
 
 
