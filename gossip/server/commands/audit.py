@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from gossip.common.config.loader import find_owning_key, get_setting_value
 from gossip.common.control.credentials import user_name
+from gossip.common.usage.command_names import SHOWING_COMMANDS
 from gossip.common.usage.selector import SelectorError
 from gossip.common.util.disk import DiskHungError, call_disk
 from gossip.core.events import Interface, Outcome, UserCommand
@@ -78,7 +79,7 @@ def run_audited(
 def _asks_for_change(spec: Command, args: list[str]) -> bool:
     if spec.name == "set":
         return len(args) > 1 or "=" in "".join(args)
-    if spec.name in ("state", "tags", "adversary"):
+    if spec.name in SHOWING_COMMANDS:
         return bool(args)
     return spec.group == registry.CHANGE or spec.name in ("stop", "leave", "quit", "exit", "q")
 
