@@ -14,10 +14,24 @@ from gossip.common.control.client import ControlClient
 from gossip.common.control.sockets import connect, listen_at
 from gossip.core.settings import ControlSettings, LiveSettings, Settings
 from gossip.features.shell.remote import RemoteShell
+from gossip.server.api import JoinState
 from gossip.server.control.server import ControlServer
 from tests.support.fake_node import FakeNodeApi
 from tests.support.peers import no_descriptor_leak
 from tests.support.processes import DEADLINE_S
+
+
+class JoinedReadiness:
+    """The `Readiness` of a node that has joined its cluster."""
+
+    def why_incomplete(self) -> str | None:
+        return None
+
+    def why_not_discoverable(self) -> str | None:
+        return None
+
+    def find_join_state(self) -> JoinState:
+        return JoinState.JOINED
 
 
 class ControlFixture:
@@ -27,7 +41,8 @@ class ControlFixture:
         self.path, self.console = path, fake_node
         sock = to_gevent_socket(listen_at(path, is_default=False))
         self.settings = LiveSettings(Settings(control=ControlSettings(**settings)))
-        self.server = ControlServer(sock, path, fake_node, self.settings)
+        self.readiness: Any = JoinedReadiness()
+        self.server = ControlServer(sock, path, fake_node, self.settings, self.readiness)
         self.server.start()
         self._opened: list[Any] = []
 

@@ -14,6 +14,7 @@ from gossip.core.wire.address import Address
 from gossip.server.api import JoinState, NodeApi
 from gossip.server.commands.overview import build_overview
 from gossip.server.control import protocol
+from gossip.server.problems.readiness import Readiness
 
 _HEAD = b'{"is":"picture","id":%d'  # the start of an encoded `OverviewMessage`; only this differs by client
 
@@ -28,15 +29,11 @@ class SharedOverview:
         self,
         node: NodeApi,
         settings: LiveSettings,
-        why_incomplete: Callable[[], str | None],
-        why_waiting: Callable[[], str | None],
+        readiness: Readiness,
         list_unverified: Callable[[], list[str]],
-        find_join_state: Callable[[], JoinState],
     ) -> None:
         self._node = node
-        self._why_incomplete = why_incomplete
-        self._why_waiting = why_waiting
-        self._find_join_state = find_join_state
+        self._readiness = readiness
         self._settings = settings
         self._list_unverified = list_unverified
         self._lock = Semaphore()
@@ -50,8 +47,9 @@ class SharedOverview:
         with self._lock:
             if self._latest_build <= begun_before_request:
                 self._builds_begun += 1
-                reasons = self._why_incomplete(), self._why_waiting()  # first, because the build may yield
-                join_state = self._find_join_state()
+                # First, because the build may yield.
+                reasons = self._readiness.why_incomplete(), self._readiness.why_not_discoverable()
+                join_state = self._readiness.find_join_state()
                 is_unreached = join_state is JoinState.UNREACHED
                 unverified = self._list_unverified()
                 allow = self._settings.current.gossip.allow or UNSET

@@ -423,7 +423,7 @@ def test_an_incomplete_member_list_is_an_error(
 ) -> None:
     served = serve()
     monkeypatch.setattr(server, "_JOIN_WAIT_S", 0.0, raising=False)
-    monkeypatch.setattr(served.server, "_why_incomplete", lambda: "it is joining")
+    monkeypatch.setattr(served.readiness, "why_incomplete", lambda: "it is joining")
     result = served.connect_raw().run(line)
     assert not result["ok"] and "is incomplete: it is joining" in result["lines"][0]
     assert served.console.sent == []

@@ -6,18 +6,15 @@ import gevent
 from gevent.event import Event as Flag
 
 from gossip.core.settings import GossipSettings, LiveSettings, Settings
-from gossip.server.api import JoinState
 from gossip.server.control.shared_overview import SharedOverview
-from tests.support.control_socket import DEADLINE_S
+from tests.support.control_socket import DEADLINE_S, JoinedReadiness
 from tests.support.fake_node import FakeNodeApi
 
 
 def test_requests_during_a_build_share_the_next_one():
     node, may_finish = FakeNodeApi(), Flag()
     node.convergence = lambda: may_finish.wait() and None
-    shared = SharedOverview(
-        node, LiveSettings(Settings()), lambda: None, lambda: None, list, lambda: JoinState.JOINED
-    )
+    shared = SharedOverview(node, LiveSettings(Settings()), JoinedReadiness(), list)
     requests = [gevent.spawn(shared.encode_response, number) for number in range(50)]
     gevent.sleep(0)
     node.own = node.own._replace(state=9)
@@ -31,20 +28,11 @@ def test_requests_during_a_build_share_the_next_one():
 
 def test_the_reply_explains_why_a_member_may_have_no_row():
     settings = LiveSettings(Settings(gossip=GossipSettings(allow=("10.0.0.0/8",))))
-    shared = SharedOverview(
-        FakeNodeApi(),
-        settings,
-        lambda: None,
-        lambda: None,
-        lambda: ["10.0.0.9:5001"],
-        lambda: JoinState.JOINED,
-    )
+    shared = SharedOverview(FakeNodeApi(), settings, JoinedReadiness(), lambda: ["10.0.0.9:5001"])
     reply = json.loads(b"".join(shared.encode_response(1)))
     assert (reply["unverified"], reply["allow"]) == (["10.0.0.9:5001"], ["10.0.0.0/8"])
 
 
 def test_an_empty_list_of_unverified_members_is_sent_too():
-    shared = SharedOverview(
-        FakeNodeApi(), LiveSettings(Settings()), lambda: None, lambda: None, list, lambda: JoinState.JOINED
-    )
+    shared = SharedOverview(FakeNodeApi(), LiveSettings(Settings()), JoinedReadiness(), list)
     assert json.loads(b"".join(shared.encode_response(1)))["unverified"] == []
