@@ -29,7 +29,7 @@ from gossip.core.text import printable
 from gossip.core.views.models import NodeStatus
 from gossip.server.api import ConfigChange, FilesVerdict, Override
 from gossip.server.check_config import list_restart_faults
-from gossip.server.log.catalogue import check_event_names, find_shadowed_fields
+from gossip.server.log.catalogue import find_shadowed_fields, find_unknown_events
 from gossip.server.log.daemon_events import ConfigWarning, ReloadRefused, SettingsReloaded
 from gossip.server.log.logger import NodeLog
 from gossip.server.reload_steps import Participant, SettingsUpdate, run_steps
@@ -240,10 +240,8 @@ class ConfigReloader:
     def _plan(self, wanted: Settings) -> SettingsUpdate:
         """Return the update to the `wanted` settings, less those that need a restart. Raises ConfigError."""
         settings = find_applicable(self.current, wanted)
-        try:
-            check_event_names(settings.log.leave_out)
-        except ValueError as error:
-            raise ConfigError(str(error)) from None
+        if problem := next(find_unknown_events(settings.log.leave_out), ""):
+            raise ConfigError(problem)
         if conflict := self._adversary_conflict(settings):
             raise ConfigError(conflict)
         return SettingsUpdate(

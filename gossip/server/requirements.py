@@ -28,7 +28,7 @@ from gossip.core.redaction import format_setting, redact_command
 from gossip.core.settings import Settings, resolve_checks
 from gossip.core.text import describe_error, printable
 from gossip.core.views.fallback import read_declared_checks
-from gossip.server.log.catalogue import check_event_names
+from gossip.server.log.catalogue import find_unknown_events
 from gossip.server.net.server import open_datagram_socket, parse_listen_address, try_binding
 from gossip.server.snapshot_file import describe_newer_snapshot, find_snapshot
 from gossip.server.start_error import describe_listen_error
@@ -39,11 +39,7 @@ _SHEBANG_MAX_BYTES = 256
 
 def find_contradictions(settings: Settings, unknown_keys: Collection[str] = ()) -> Iterator[str]:
     """Yield each fault that prevents a start on any host. The values of `unknown_keys` are placeholders."""
-    for name in settings.log.leave_out:
-        try:
-            check_event_names([name])
-        except ValueError as error:
-            yield str(error)
+    yield from find_unknown_events(settings.log.leave_out)
     servers = {key: get_setting_value(settings, key) for key in _SERVERS if key not in unknown_keys}
     for (first_key, first), (second_key, second) in combinations(servers.items(), 2):
         if first and second and _is_same_port(first, second):

@@ -40,8 +40,8 @@ def find_shadowed_fields(names: Iterable[str]) -> Iterator[str]:
             )
 
 
-def check_event_names(names: Iterable[str]) -> None:
-    """Raise ValueError, with a one-line message, if a name in `log.leave_out` is not an event."""
+def find_unknown_events(names: Iterable[str]) -> Iterator[str]:
+    """Yield a one-line error message for each name in `log.leave_out` that is not an event."""
     for name in names:
         if name not in CATALOGUE:
             from gossip.server.log.event_topics import find_topic
@@ -49,7 +49,7 @@ def check_event_names(names: Iterable[str]) -> None:
             topic = find_topic(name)
             close = topic.events.split()[0] if topic else find_similar(name, CATALOGUE)
             hint = did_you_mean(close, f"`{program_command()} events` lists them")
-            raise ValueError(f"log.leave_out: there is no event {format_value(name)}; {hint}")
+            yield f"log.leave_out: there is no event {format_value(name)}; {hint}"
 
 
 def _build_spec(event: type[Event]) -> EventSpec:

@@ -25,7 +25,7 @@ from gossip.core.settings import LogSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.legacy_table import RejectReason
 from gossip.core.wire.reply import ReplyEnd
-from gossip.server.log.catalogue import check_event_names
+from gossip.server.log.catalogue import find_unknown_events
 from gossip.server.log.daemon_events import (
     ControlOpened,
     EventsDropped,
@@ -201,8 +201,8 @@ def test_events_are_left_out_by_name() -> None:
     for event in (MemberAdded(PEER, 1, 2, "pull"), NodeStopped(1, 0)):
         logs.bind("n").emit(event)
     assert [line["event"] for line in sink.read()] == ["node_stopped"]
-    with pytest.raises(ValueError, match=r"there is no event \"pull_finish\"; did you mean pull_finished\?"):
-        check_event_names(["pull_finish"])
+    (problem,) = find_unknown_events(["pull_finish"])
+    assert 'there is no event "pull_finish"; did you mean pull_finished?' in problem
 
 
 def test_lines_have_the_names_of_the_node_and_of_the_member() -> None:

@@ -5,7 +5,7 @@ import pytest
 from gossip.cli.event_help import explain_events
 from gossip.core.events import MemberBlacklisted, to_json_fields
 from gossip.core.wire.address import Address
-from gossip.server.log.catalogue import check_event_names
+from gossip.server.log.catalogue import find_unknown_events
 
 
 @pytest.mark.parametrize(
@@ -36,5 +36,5 @@ def test_the_status_follows_from_the_reason(reason: str, status: str) -> None:
 def test_a_usual_name_leads_to_the_event(name: str, event: str, status: str) -> None:
     condition = f' with "status":"{status}"' if status else ""
     assert explain_events(name) == [f"{name} is logged as {event}{condition}.", "", *explain_events(event)]
-    with pytest.raises(ValueError, match=f"did you mean {event}"):
-        check_event_names([name])
+    (problem,) = find_unknown_events([name])
+    assert f"did you mean {event}" in problem
