@@ -43,9 +43,9 @@ CONFIRM_LAST_S: Final = 4.0  # and then for TCP sinks; enough for the default of
 
 
 class _Route(NamedTuple):
-    """A destination, and the `Sink.level` of each sink that it serves. The spool serves several."""
+    """How to write to a destination, and the `Sink.level` of each of its sinks. The spool has several."""
 
-    destination: LineSink
+    write: Callable[[bytes], None]
     levels: Collection[str] = ("",)
     keeps_marks: bool = False
 
@@ -110,20 +110,20 @@ class LogRouter:
         return () if self._collectors is None else self._collectors.shippers
 
     def write(self, line: bytes) -> None:
-        for destination, levels, keeps_marks in self._routes:
+        for write, levels, keeps_marks in self._routes:
             for level in levels:
                 if is_wanted(line, level):
-                    destination.write(line if keeps_marks else line.removeprefix(VERBOSE_MARK))
+                    write(line if keeps_marks else line.removeprefix(VERBOSE_MARK))
                     break
 
     @contextmanager
     def recording(self) -> Iterator[Sequence[bytes]]:
         """Yield a list that gets a copy of each line written within the block, which must not yield."""
-        recorder = _RecordingSink()
+        lines: list[bytes] = []
         routes = self._routes
-        self._routes = [*routes, _Route(recorder, {"debug"}, keeps_marks=True)]
+        self._routes = [*routes, _Route(lines.append, {"debug"}, keeps_marks=True)]
         try:
-            yield recorder.lines
+            yield lines
         finally:
             self._routes = routes
 
@@ -138,7 +138,8 @@ class LogRouter:
         for key, sink in self._list_sinks(log):
             if sink.is_local and not (sink.kind == "file" and skip(sink.target)):
                 with suppress(LogOpenError, ValueError):  # ValueError: a NUL in the path
-                    self._routes = [*self._routes, _Route(self._open_local(key, sink, log), {sink.level})]
+                    writer = self._open_local(key, sink, log)
+                    self._routes = [*self._routes, _Route(writer.write, {sink.level})]
 
     def prepare(self, settings: Settings, lock_wait_s: float = 0.0) -> None:
         """Open the destinations in `settings` that are not open yet. Raises LogOpenError.
@@ -149,17 +150,16 @@ class LogRouter:
         sinks = self._list_sinks(log)
         routes = []
         if self._above_prompt is not None and (levels := find_terminal_levels(log)):
-            routes.append(
-                _Route(_ReformattingSink(self._above_prompt, choose_line_format(log.format)), levels)
-            )
+            write = partial(_write_reformatted, self._above_prompt, choose_line_format(log.format))
+            routes.append(_Route(write, levels))
         for key, sink in sinks:
             if sink.is_local and not (self._above_prompt is not None and _is_on_terminal(sink)):
-                routes.append(_Route(self._open_local(key, sink, log), {sink.level}))
+                routes.append(_Route(self._open_local(key, sink, log).write, {sink.level}))
         remote = [sink for _, sink in sinks if not sink.is_local]
         if remote:
             collectors = self._open_collectors(settings, remote, lock_wait_s)
             collectors.prepare(remote)
-            routes.append(_Route(collectors.writer, {sink.level for sink in remote}, keeps_marks=True))
+            routes.append(_Route(collectors.writer.write, {each.level for each in remote}, keeps_marks=True))
         self._prepared = routes, remote
 
     def switch(self) -> None:
@@ -170,8 +170,8 @@ class LogRouter:
         """Close the unused destinations, and return their display names. May block for a few seconds."""
         self._prepared = self._routes, self._remote
         with self._lock:
-            in_use = [route.destination for route in self._routes]
-            unused = [writer for writer in self._writers if writer not in in_use]
+            in_use = [route.write for route in self._routes]
+            unused = [writer for writer in self._writers if writer.write not in in_use]
             for writer in unused:
                 writer.watch_failures(lambda _: None)
             _print_losses(_close_writers(unused, CLOSE_S))
@@ -182,7 +182,7 @@ class LogRouter:
                     self._collectors.close(time.monotonic())
                     self._closed_collectors = self._collectors
                     self._collectors = None
-            self._local = {output: writer for output, writer in self._local.items() if writer in in_use}
+            self._local = {output: each for output, each in self._local.items() if each.write in in_use}
             self._dropped_by_closed += sum(writer.dropped for writer in unused)
             self._start_shippers()
         return names
@@ -336,28 +336,10 @@ def _save_losses(path: Path, losses: Mapping[str, int]) -> None:
         call_disk(path, partial(save_losses, path, losses))
 
 
-class _RecordingSink:
-    """A LineSink that keeps its lines."""
-
-    def __init__(self) -> None:
-        self.render_dropped: Callable[[int], bytes] | None = None  # unused: `write` accepts every line
-        self.lines: list[bytes] = []
-
-    def write(self, line: bytes) -> None:
-        self.lines.append(line)
-
-
-class _ReformattingSink:
-    """A LineSink that applies a LineFormat and passes the line on."""
-
-    def __init__(self, sink: LineSink, line_format: LineFormat) -> None:
-        self.render_dropped: Callable[[int], bytes] | None = None  # unused: `write` accepts every line
-        self._sink = sink
-        self._line_format = line_format
-
-    def write(self, line: bytes) -> None:
-        for part in self._line_format(line).splitlines(keepends=True):
-            self._sink.write(part)
+def _write_reformatted(sink: LineSink, line_format: LineFormat, line: bytes) -> None:
+    """Apply a LineFormat, and pass each line of the result on."""
+    for part in line_format(line).splitlines(keepends=True):
+        sink.write(part)
 
 
 def open_log_router(
