@@ -182,18 +182,12 @@ class UnixTransport(_SocketTransport):
     def connect(self) -> int:
         """Connect to the daemon, and return the type of its socket. Raises OSError."""
         for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM):
-            if self._try_type(kind):
+            self.close()
+            self._sock = socket.socket(socket.AF_UNIX, kind)
+            try:
+                self._sock.connect(self._sink.target)
                 return int(kind)
+            except OSError as error:
+                if error.errno != errno.EPROTOTYPE:  # which means that the daemon's socket has another type
+                    raise
         raise OSError(errno.EPROTOTYPE, "not a syslog socket")
-
-    def _try_type(self, kind: int) -> bool:
-        """Connect a socket of the type `kind`; return False if the daemon's socket has another type."""
-        self.close()
-        self._sock = socket.socket(socket.AF_UNIX, kind)
-        try:
-            self._sock.connect(self._sink.target)
-        except OSError as error:
-            if error.errno == errno.EPROTOTYPE:
-                return False
-            raise
-        return True
