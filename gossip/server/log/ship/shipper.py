@@ -132,7 +132,6 @@ class Shipper:
         self._encode = partial(encode_batch, sink, socket.gethostname())
         self._level = sink.level
         self._transport = transport
-        self._is_acknowledged = sink.is_acknowledged
         self._is_loki = sink.format == "loki"
         self._retryable_statuses = describe_http_api(sink.format).retryable_statuses
         self._offset_path = offset_path(spool.directory, sink)
@@ -144,7 +143,7 @@ class Shipper:
             with suppress(OSError):
                 quarantine_file(self._offset_path)
         saved = found or SinkOffset(name, *max(start, spool.segment_starts[0]))
-        self.position = SpoolPosition(saved.byte, saved.line)
+        self.position = saved.position
         self.saved_position = self.position  # the spool keeps everything after this
         self._dropped = saved.dropped
         self._refused = saved.refused
@@ -361,7 +360,7 @@ class Shipper:
         should_log = True
         if len(batch.lines) > 1:
             is_repeated_failure = (
-                self._is_acknowledged and self._failures > 0 and isinstance(failure, DeliveryError)
+                self.sink.is_acknowledged and self._failures > 0 and isinstance(failure, DeliveryError)
             )
             if is_refusal or is_repeated_failure or isinstance(failure, DeliveryTimeoutError):
                 self._batch_size = len(batch.lines) // 2
@@ -392,7 +391,7 @@ class Shipper:
 
     def _may_be_caused_by_event(self, failure: OSError) -> bool:
         """Return whether an event may have caused this failure of a RELP or HTTP collector, except Loki."""
-        if not self._is_acknowledged or self._is_loki:
+        if not self.sink.is_acknowledged or self._is_loki:
             return False
         return isinstance(failure, DeliveryError) and failure.status not in self._retryable_statuses
 

@@ -85,9 +85,8 @@ class Spool(Destination):
         self._last_write_failed = False
         self.segment_starts: tuple[SpoolPosition, ...] = ()
         self.end = SpoolPosition(0, 0)
-        self.readers: Callable[[], Iterable[SpoolPosition]] = lambda: self.segment_starts[
-            :1
-        ]  # by default, keep everything
+        # By default, keep everything.
+        self.readers: Callable[[], Iterable[SpoolPosition]] = lambda: self.segment_starts[:1]
         self.damaged = deque[SpoolDamaged]()  # waiting to be logged by a shipper
         with translate_directory_errors("log.spool_dir", str(directory), _IN_USE, LogOpenError):
             self.directory = Path(directory).expanduser()
@@ -227,7 +226,8 @@ class Spool(Destination):
                 self.quarantine(self._segment_path(start), error)
                 self.segment_starts = self.segment_starts[:-1]
         # A power cut or a user may have removed shipped lines. New lines must not get their numbers.
-        shipped = max(saved_positions(self.directory), default=self.end)
+        offsets = map(load_offset, self.directory.glob(f"*{OFFSET_SUFFIX}"))
+        shipped = max((each.position for each in offsets if each is not None), default=self.end)
         if not self.segment_starts or shipped.byte > self.end.byte:
             self._open_segment(
                 SpoolPosition(max(shipped.byte, self.end.byte), max(shipped.line, self.end.line))
@@ -327,6 +327,10 @@ class SinkOffset(msgspec.Struct, frozen=True):
     dropped: int = 0
     refused: int = 0
 
+    @property
+    def position(self) -> SpoolPosition:
+        return SpoolPosition(self.byte, self.line)
+
 
 def offset_path(directory: Path, sink: Sink) -> Path:
     """Return the path of a sink's offset file, first renaming one whose older name contained URL secrets."""
@@ -392,20 +396,10 @@ def _write_file(path: Path, data: bytes, *, at_end: bool = False) -> None:
         os.close(fd)
 
 
-def saved_positions(directory: Path) -> list[SpoolPosition]:
-    """Return the positions in all readable offset files of a spool directory."""
-    return [
-        SpoolPosition(each.byte, each.line)
-        for each in map(load_offset, directory.glob(f"*{OFFSET_SUFFIX}"))
-        if each is not None
-    ]
-
-
 def remove_stale_offsets(directory: Path, keys: Iterable[str]) -> None:
     """Remove the offset files of all sinks other than `keys`, ignoring errors."""
-    for path in {*directory.glob(f"*{OFFSET_SUFFIX}")} - {
-        directory / f"{key}{OFFSET_SUFFIX}" for key in keys
-    }:
+    in_use = {directory / f"{key}{OFFSET_SUFFIX}" for key in keys}
+    for path in {*directory.glob(f"*{OFFSET_SUFFIX}")} - in_use:
         if load_offset(path) is not None:  # in a shared directory, the file may be another program's
             with suppress(OSError):
                 path.unlink()
@@ -464,7 +458,7 @@ def _copy_unsent(source: Spool, directory: Path, max_bytes: int, sinks: Sequence
     spool = Spool(directory, max_bytes)
     error = None
     found = [load_offset(offset_path(source.directory, sink)) for sink in sinks]
-    start = min(SpoolPosition(each.byte, each.line) if each else source.segment_starts[0] for each in found)
+    start = min(each.position if each else source.segment_starts[0] for each in found)
     try:
         at, lines = source.read(start, 10_000, _READ_BYTES)
         while lines and error is None:
