@@ -8,6 +8,7 @@ A node with new seeds may also have moved to another cluster (`seed_check.py`).
 
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from time import monotonic
@@ -58,31 +59,25 @@ def claim_snapshot(settings: Settings, origin: Origin, get_tls: Callable[[], Tls
     return Claim(snapshot, [*claim.events, *events])
 
 
+@dataclass
 class _Claimant:
     """One run of `claim_snapshot`, for the node that has locked `store`."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        origin: Origin,
-        store: SnapshotStore,
-        get_tls: Callable[[], TlsPolicy | None],
-    ) -> None:
-        self._settings = settings
-        self._store = store
-        self._get_tls = get_tls
-        self._origin = origin
+    settings: Settings
+    origin: Origin
+    store: SnapshotStore
+    get_tls: Callable[[], TlsPolicy | None]
 
     def claim(self) -> Claim:
         """Find the snapshot that this node may have written, and keep it or set it aside."""
-        found = find_snapshot(self._store.directory, self._store.address)
-        if found == self._store.path:
-            return self._examine(self._store)
+        found = find_snapshot(self.store.directory, self.store.address)
+        if found == self.store.path:
+            return self._examine(self.store)
         former = Address.from_file_name(found.stem) if found else None
         if former is None:
             return Claim(None, ())
         try:
-            with closing(SnapshotStore(str(self._store.directory), former)) as other:
+            with closing(SnapshotStore(str(self.store.directory), former)) as other:
                 return self._examine(other)
         except _SetAsideError, NewerSnapshotError:
             raise
@@ -99,26 +94,26 @@ class _Claimant:
             )
         if snapshot is None:
             return Claim(None, ())
-        snapshot = upgrade_snapshot(snapshot, self._origin.name or origin_of(snapshot).name or "")
-        address = self._store.address
+        snapshot = upgrade_snapshot(snapshot, self.origin.name or origin_of(snapshot).name or "")
+        address = self.store.address
         has_moved = snapshot.address != address
         # An earlier start that was interrupted, or the operator, has renamed the file for this node.
-        is_claimed = has_moved and found_in is self._store
-        may_be_copy = has_moved or origin_of(snapshot).machine_id != self._origin.machine_id
-        if may_be_copy and not self._origin.name and (tls := self._get_tls()):
-            self._origin = replace(self._origin, name=tls.binding.name)
-        evidence = find_copy_evidence(snapshot.address, origin_of(snapshot), address, self._origin)
+        is_claimed = has_moved and found_in is self.store
+        may_be_copy = has_moved or origin_of(snapshot).machine_id != self.origin.machine_id
+        if may_be_copy and not self.origin.name and (tls := self.get_tls()):
+            self.origin = replace(self.origin, name=tls.binding.name)
+        evidence = find_copy_evidence(snapshot.address, origin_of(snapshot), address, self.origin)
         if evidence and not is_claimed:
             reason = f"this node differs from that node in its {' and '.join(evidence)}"
             return self._start_as_copy(snapshot, found_in, reason)
         if not has_moved:
-            return Claim(import_check_state(snapshot, self._store.directory), ())
+            return Claim(import_check_state(snapshot, self.store.directory), ())
         key = self._probe(snapshot.address)
         if key == Ed25519().public_key(snapshot.identity.secret):
             return self._start_as_copy(snapshot, found_in, "that node answers")
-        if found_in is not self._store:
-            self._store.adopt(found_in)
-        return _claim_after_move(import_check_state(snapshot, self._store.directory), address, key)
+        if found_in is not self.store:
+            self.store.adopt(found_in)
+        return _claim_after_move(import_check_state(snapshot, self.store.directory), address, key)
 
     def _start_as_copy(self, original: Snapshot, found_in: SnapshotStore, reason: str) -> Claim:
         """Set the original's files aside, and start with a new key.
@@ -126,8 +121,8 @@ class _Claimant:
         The files stay if the original is a stopped node of this host that shares the directory.
         """
         is_shared = (
-            found_in is not self._store
-            and origin_of(original).directory == self._origin.directory
+            found_in is not self.store
+            and origin_of(original).directory == self.origin.directory
             and is_own_ip(found_in.address.host)
         )
         try:
@@ -137,9 +132,9 @@ class _Claimant:
                 f"{found_in.path}: belongs to another node ({reason}), and cannot be set aside "
                 f"({describe_error(error)}); move that node's files away"
             ) from None
-        snapshot = snapshot_for_copy(original, self._store.address, self._origin, Ed25519().new_secret())
+        snapshot = snapshot_for_copy(original, self.store.address, self.origin, Ed25519().new_secret())
         with suppress(OSError):  # the running node tries again, and reports a failure
-            self._store.save(snapshot)  # so that the members are not lost if this start fails
+            self.store.save(snapshot)  # so that the members are not lost if this start fails
         return Claim(snapshot, [daemon_events.OwnKeyGenerated(original.address, reason, moved_to)])
 
     def _set_aside(self, original: SnapshotStore) -> Path:
@@ -147,22 +142,22 @@ class _Claimant:
 
         The snapshot goes last, so that the start after a crash reaches the same decision.
         """
-        if self._settings.log.spool_dir:
-            _set_spool_aside(Path(self._settings.log.spool_dir).expanduser())
-        spools = find_abandoned_spools(original.directory, self._store.address)
+        if self.settings.log.spool_dir:
+            _set_spool_aside(Path(self.settings.log.spool_dir).expanduser())
+        spools = find_abandoned_spools(original.directory, self.store.address)
         beside = map(
             original.path.with_suffix, (".spool", ".boot", ".dropped", ".tmp", *CHECK_STATE_SUFFIXES)
         )
         moved_to = set_files_aside(original.directory, [*spools, *beside, original.path])
-        if original is not self._store:
+        if original is not self.store:
             original.path.with_suffix(".lock").unlink(missing_ok=True)
         return moved_to
 
     def _probe(self, address: Address) -> bytes | None:
         """Return the key of the node at `address`, b"" if it presents none, or None if it is unreachable."""
-        listen_host = split_host_port(self._settings.node.listen)[0].strip("[]")
-        source_ip = choose_source_ip(listen_host, self._store.address)
-        records = ask_for_records(address, source_ip_for(address, source_ip), self._get_tls())
+        listen_host = split_host_port(self.settings.node.listen)[0].strip("[]")
+        source_ip = choose_source_ip(listen_host, self.store.address)
+        records = ask_for_records(address, source_ip_for(address, source_ip), self.get_tls())
         if records is None:
             return None
         return next((record.key for record in records if record.address == address), b"")
