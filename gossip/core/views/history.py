@@ -12,7 +12,7 @@ Times are Unix seconds by this node's clock.
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import takewhile
-from typing import assert_never, get_args
+from typing import Any, assert_never, get_args
 
 from msgspec.structs import replace
 
@@ -91,11 +91,12 @@ class History:
         """Return when a member last joined, rejoined or recovered; None if that is not known."""
         return self._healthy_since.get(member)
 
-    def append(
-        self, kind: HistoryKind, member: HostId, at: float, detail: str = "", after_s: float | None = None
-    ) -> None:
-        """Add an entry under the member's current name. It may be merged with the previous entry."""
-        entry = HistoryEntry(at, kind, address_of(member), self._get_name(member), detail, after_s)
+    def append(self, kind: HistoryKind, member: HostId, at: float, detail: str = "", **fields: Any) -> None:
+        """Add an entry under the member's current name. It may be merged with the previous entry.
+
+        `fields` are further fields of the `HistoryEntry`.
+        """
+        entry = HistoryEntry(at, kind, address_of(member), self._get_name(member), detail, **fields)
         self._add(replace(entry, displaced_as=member.name) if isinstance(member, DisplacedHost) else entry)
 
     def append_command(self, event: ev.UserCommand, at: float) -> None:
@@ -128,16 +129,7 @@ class History:
             case ev.MemberDescribed(member, name, tags, _, before, previous_tags):
                 if previous_tags is not None:
                     detail = _describe_changes(before or "", name, previous_tags, tags)
-                    is_renamed = bool(name) and name != before
-                    entry = HistoryEntry(
-                        at,
-                        "described",
-                        member,
-                        name=self._get_name(member),
-                        detail=detail,
-                        is_renamed=is_renamed,
-                    )
-                    self._add(entry)
+                    self.append("described", member, at, detail, is_renamed=bool(name) and name != before)
             case ev.UserEventReceived(sender, name, text):
                 self.append("event", sender, at, printable(f"{name} {text}".strip(), _DETAIL_MAX))
             case ev.PartitionDetected(lost):
@@ -196,7 +188,7 @@ class History:
     def _end_unreachability(self, host: HostId, at: float) -> None:
         links = [each for each in self.entries_for(host) if each.kind in ("unreachable", "in touch", "back")]
         if links and links[-1].kind == "unreachable":
-            self.append("in touch", host, at, "reachable", at - links[-1].at)
+            self.append("in touch", host, at, "reachable", after_s=at - links[-1].at)
 
     def _append_retirement(self, host: HostId, at: float) -> None:
         departures = [each.kind for each in self.entries_for(host) if each.kind in get_args(DepartureKind)]
@@ -217,17 +209,15 @@ class History:
             case ev.MemberUnhealthy(failing=failing, more_failing=0, drained=None) if not failing:
                 self.revision += 1  # it is only starting, which is part of its join or restart
                 if event.undrained:
-                    name = self._get_name(event.member)
-                    self._add(HistoryEntry(at, "well", event.member, name, undrained=True))
+                    self.append("well", event.member, at, undrained=True)
             case ev.MemberHealthy(member) if not self._has_open_health_entry(member):
                 self._healthy_since[member] = at
                 self.revision += 1
             case ev.MemberUnhealthy(member, why):
-                entry = HistoryEntry(
-                    at=at,
-                    kind="ill",
-                    member=member,
-                    name=self._get_name(member),
+                self.append(
+                    "ill",
+                    member,
+                    at,
                     detail=why,
                     failing=event.failing,
                     more_failing=event.more_failing,
@@ -235,10 +225,8 @@ class History:
                     affects=event.affects,
                     undrained=event.undrained,
                 )
-                self._add(entry)
             case ev.MemberHealthy(member, after_s, undrained=undrained):
-                name = self._get_name(member)
-                self._add(HistoryEntry(at, "well", member, name, after_s=after_s, undrained=undrained))
+                self.append("well", member, at, after_s=after_s, undrained=undrained)
 
     def _displace(self, host: DisplacedHost) -> None:
         """Keep the entries of a host apart from those of the next host at its address."""
