@@ -13,16 +13,9 @@ class MemberLog[Key, Entry]:
         self._last_id = 0
         self._entries: dict[int, Entry] = {}
         self._by_member: dict[Key, dict[int, Entry]] = {}
-
-    @property
-    def entries(self) -> Mapping[int, Entry]:
-        """All entries, by id."""
-        return self._entries
-
-    @property
-    def by_member(self) -> Mapping[Key, Mapping[int, Entry]]:
-        """The entries of each member that has any."""
-        return self._by_member
+        # The same two dictionaries, read-only. `by_member` has only the members with entries.
+        self.entries: Mapping[int, Entry] = self._entries
+        self.by_member: Mapping[Key, Mapping[int, Entry]] = self._by_member
 
     def entries_for(self, member: Key) -> Mapping[int, Entry]:
         """Return one member's entries, by id."""
@@ -67,7 +60,7 @@ class MemberLog[Key, Entry]:
             oldest = next(iter(self._by_member))
             if oldest not in preferred:
                 break
-            self._by_member[oldest] = self._by_member.pop(oldest)
+            self.renew_member(oldest)
         self.remove_member(next(iter(self._by_member)))
 
     def remove_member(self, member: Key) -> None:
