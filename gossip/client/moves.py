@@ -2,6 +2,7 @@
 
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import replace
 from typing import Any
 
 from gossip.client.event_queue import BlockingIterator, Events
@@ -41,7 +42,7 @@ class Moves(BlockingIterator[Move]):
         self._moves: deque[Move] = deque()
         self._changed = _ChangeSignal(1, wake, tags, holds)
         session.subscribe(self._changed)
-        self._last = session.snapshot.select(tags).with_owner_cache(self._owner_cache)
+        self._last = replace(session.snapshot.select(tags), owner_cache=self._owner_cache)
 
     @property
     def is_over(self) -> bool:  # type: ignore[override]
@@ -60,7 +61,7 @@ class Moves(BlockingIterator[Move]):
     def _collect_moves(self) -> None:
         """Queue a Move for each key whose owner has changed since the previous call."""
         before = self._last
-        now = self._session.snapshot.select(self._tags).with_owner_cache(self._owner_cache)
+        now = replace(self._session.snapshot.select(self._tags), owner_cache=self._owner_cache)
         self._last = now
         if before.members == now.members:
             return

@@ -13,6 +13,7 @@ revision. While that winner remains a member, only members added since that revi
 import math
 import re
 from collections.abc import Mapping, Sequence, Set
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
 from gossip.client.members import (
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from hashlib import blake2b
 
 
+@dataclass(eq=False, repr=False)
 class MemberSelection:
     """The members of one snapshot that match one tag filter, with lookups of owners and the oldest member.
 
@@ -32,29 +34,14 @@ class MemberSelection:
     because a forked child could inherit a lock that nobody will release.
     """
 
-    def __init__(
-        self,
-        tagged: Sequence[Member],
-        members: Sequence[Member],
-        added_at: Mapping[str, int],
-        revision: int,
-        owner_cache: OwnerCache,
-        rule: object = None,
-    ) -> None:
-        self._rule = rule
-        self.tagged = tagged
-        self.members = members
-        self._added_at = added_at
-        self._revision = revision
-        self._owner_cache = owner_cache
-        self._index: _ScoreIndex | None = None
-        self._oldest: Member | None = None
-
-    def with_owner_cache(self, owner_cache: OwnerCache) -> MemberSelection:
-        """Return a selection of the same members that uses `owner_cache` instead of the shared cache."""
-        return MemberSelection(
-            self.tagged, self.members, self._added_at, self._revision, owner_cache, self._rule
-        )
+    tagged: Sequence[Member]
+    members: Sequence[Member]
+    added_at: Mapping[str, int]
+    revision: int
+    owner_cache: OwnerCache
+    rule: object
+    _index: _ScoreIndex | None = field(default=None, init=False)
+    _oldest: Member | None = field(default=None, init=False)
 
     def owner(self, key: object) -> Member | None:
         """Return the member with the highest score for `key`, or None if there are no members.
@@ -65,16 +52,16 @@ class MemberSelection:
         if not self.members:
             return None
         index = self._index or self._build_index()
-        cached = self._owner_cache.get(encoded)
-        is_later = cached is not None and cached.revision > self._revision  # cached from a newer snapshot
-        if cached is None or is_later or cached.rule != self._rule or cached.address not in index.positions:
+        cached = self.owner_cache.get(encoded)
+        is_later = cached is not None and cached.revision > self.revision  # cached from a newer snapshot
+        if cached is None or is_later or cached.rule != self.rule or cached.address not in index.positions:
             scores = index.scores(encoded)
             best = max(scores)
-            cached = CachedOwner(self._revision, best, self.members[scores.index(best)].address, self._rule)
-            self._owner_cache[encoded] = cached
+            cached = CachedOwner(self.revision, best, self.members[scores.index(best)].address, self.rule)
+            self.owner_cache[encoded] = cached
         elif cached.revision < index.newest[0][0]:
             cached = self._rescore_newcomers(encoded, cached, index)
-            self._owner_cache[encoded] = cached
+            self.owner_cache[encoded] = cached
         return self.members[index.positions[cached.address]]
 
     def owners(self, key: object) -> list[Member]:
@@ -101,7 +88,7 @@ class MemberSelection:
             if hashed.digest() > highest:
                 address = self.members[position].address
                 highest = hashed.digest()
-        return CachedOwner(self._revision, highest, address, self._rule)
+        return CachedOwner(self.revision, highest, address, self.rule)
 
     def _build_index(self) -> _ScoreIndex:
         """Build, cache and return the per-member data for scoring keys."""
@@ -109,7 +96,7 @@ class MemberSelection:
 
         positions = {member.address: position for position, member in enumerate(self.members)}
         newest = sorted(
-            ((self._added_at[address], position) for address, position in positions.items()), reverse=True
+            ((self.added_at[address], position) for address, position in positions.items()), reverse=True
         )
         prefix_hashes = [blake2b(f"{address} ".encode(), digest_size=_SCORE_BYTES) for address in positions]
         self._index = index = _ScoreIndex(positions, newest, prefix_hashes)

@@ -1,7 +1,7 @@
 """An immutable snapshot of the live members, which the program's threads read without locks."""
 
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from time import monotonic
 from typing import NamedTuple
 
@@ -28,43 +28,34 @@ class RetainedHost(NamedTuple):
     expires_at: float
 
 
+@dataclass(eq=False, repr=False)
 class MemberSnapshot:
     """The live members at one moment, by address.
 
     The members never change; `with_changes` returns a new snapshot (copy-on-write). Any thread can therefore
     read a snapshot without a lock, and cached results never go stale.
+
+    added_at: for each address, the revision in which that member joined, or last changed its name, its tags
+        or its right to own keys.
+    revision: increases by one with each successor.
+    owner_caches: an OwnerCache per tag filter, shared with earlier and later snapshots.
+    own_address: the address of the node whose view this is, or "" before the first sync.
+    retained: the hosts that only `discover` and `instances` read, by address.
+    has_joined: whether that node has joined its cluster, or is its first member.
+    clock: returns monotonic seconds, which are virtual in a simulation.
     """
 
-    def __init__(
-        self,
-        members: Mapping[str, Member] | None = None,
-        added_at: Mapping[str, int] | None = None,
-        revision: int = 0,
-        owner_caches: dict[_TagFilter, OwnerCache] | None = None,
-        own_address: str = "",
-        retained: Mapping[str, RetainedHost] | None = None,
-        has_joined: bool = False,
-        clock: Callable[[], float] = monotonic,
-    ) -> None:
-        """Create a snapshot.
+    members: Mapping[str, Member] = field(default_factory=dict)
+    added_at: Mapping[str, int] = field(default_factory=dict)
+    revision: int = 0
+    owner_caches: dict[_TagFilter, OwnerCache] = field(default_factory=dict)
+    own_address: str = ""
+    retained: Mapping[str, RetainedHost] = field(default_factory=dict)
+    has_joined: bool = False
+    clock: Callable[[], float] = monotonic
 
-        added_at: for each address, the revision in which that member joined, or last changed its name,
-            its tags or its right to own keys.
-        revision: increases by one with each successor.
-        owner_caches: an OwnerCache per tag filter, shared with earlier and later snapshots.
-        own_address: the address of the node whose view this is, or "" before the first sync.
-        retained: the hosts that only `discover` and `instances` read, by address.
-        has_joined: whether that node has joined its cluster, or is its first member.
-        clock: returns monotonic seconds, which are virtual in a simulation.
-        """
-        self.retained = retained or {}
-        self.has_joined = has_joined
-        self.clock = clock
-        self.own_address = own_address
-        self.members: Mapping[str, Member] = members or {}
-        self._added_at = dict.fromkeys(self.members, revision) if added_at is None else added_at
-        self._revision = revision
-        self._owner_caches = {} if owner_caches is None else owner_caches
+    def __post_init__(self) -> None:
+        self.added_at = self.added_at or dict.fromkeys(self.members, self.revision)
         self._selections: dict[_TagFilter, MemberSelection] = {}
 
     def with_changes(
@@ -76,8 +67,8 @@ class MemberSnapshot:
     ) -> MemberSnapshot:
         """Return the next snapshot. `changes` maps an address to its new Member, or to None to remove it."""
         members = dict(self.members)
-        added_at = dict(self._added_at)
-        revision = self._revision + 1
+        added_at = dict(self.added_at)
+        revision = self.revision + 1
         for address, member in changes.items():
             before = members.get(address)
             if member is None:
@@ -94,7 +85,7 @@ class MemberSnapshot:
             members=members,
             added_at=added_at,
             revision=revision,
-            owner_caches=self._owner_caches,
+            owner_caches=self.owner_caches,
             own_address=own_address,
             retained=self.retained if retained is None else retained,
             has_joined=self.has_joined if has_joined is None else has_joined,
@@ -120,8 +111,8 @@ class MemberSnapshot:
         if selection is None:
             if len(self._selections) >= _CACHED_FILTERS_MAX:
                 self._selections = {}
-            if len(self._owner_caches) >= _CACHED_FILTERS_MAX:
-                self._owner_caches.clear()
+            if len(self.owner_caches) >= _CACHED_FILTERS_MAX:
+                self.owner_caches.clear()
             named, required = narrow_by_name(self.members.values(), dict(tag_filter))
             tagged = [member for member in named if member.has(required)]
             query = Query(tuple(required.items()))
@@ -130,9 +121,9 @@ class MemberSnapshot:
                 workers = [member for member in tagged if self._may_work(member, query, fail_open=fail_open)]
                 if workers:
                     break
-            owner_cache = self._owner_caches.setdefault(tag_filter, OwnerCache())
+            owner_cache = self.owner_caches.setdefault(tag_filter, OwnerCache())
             selection = self._selections[tag_filter] = MemberSelection(
-                tagged, workers, self._added_at, self._revision, owner_cache, (fail_open, len(required))
+                tagged, workers, self.added_at, self.revision, owner_cache, (fail_open, len(required))
             )
         return selection
 

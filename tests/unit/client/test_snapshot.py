@@ -96,7 +96,7 @@ def test_only_the_keys_of_a_removed_member_move() -> None:
 
 def test_the_owner_cache_is_bounded() -> None:
     cache = OwnerCache(keys_max=10)
-    selection = snapshot_of(MEMBERS).select({}).with_owner_cache(cache)
+    selection = replace(snapshot_of(MEMBERS).select({}), owner_cache=cache)
     for key in range(100):
         assert selection.owner(key) is not None
     assert 0 < len(cache) <= 10
