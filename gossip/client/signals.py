@@ -39,11 +39,8 @@ def run_before_fatal_signal(cleanup: Callable[[], None]) -> None:
 
 def _is_handled_in_c(signum: int) -> bool:
     """Return whether C code, such as uWSGI, handles or ignores a signal, which `getsignal` cannot see."""
-    python_api = getattr(ctypes, "pythonapi", None)  # missing on PyPy
-    if python_api is None:
-        return False
-    python_api.PyOS_getsig.restype = ctypes.c_void_p
-    return python_api.PyOS_getsig(signum) is not None
+    ctypes.pythonapi.PyOS_getsig.restype = ctypes.c_void_p
+    return ctypes.pythonapi.PyOS_getsig(signum) is not None
 
 
 def _clean_up_and_exit(cleanup: Callable[[], None], signum: int, frame: FrameType | None = None) -> None:

@@ -19,7 +19,7 @@ def gossipd_command(*arguments: str, program: Path = GOSSIPD_SCRIPT) -> list[str
 
 def _python_executable() -> str:
     """Return the path of the interpreter. Under an embedding server like uWSGI, `sys.executable` is not."""
-    if "python" in os.path.basename(sys.executable or "") or "pypy" in os.path.basename(sys.executable or ""):
+    if "python" in os.path.basename(sys.executable or ""):
         return sys.executable
     return os.path.join(sys.exec_prefix, "bin", f"python3.{sys.version_info.minor}")  # python3 may be older
 
