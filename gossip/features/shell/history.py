@@ -11,7 +11,7 @@ import os
 import re
 import stat
 import zlib
-from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import datetime
 from typing import BinaryIO
@@ -101,6 +101,18 @@ class ShellHistory(History):
     def load_history_strings(self) -> Iterable[str]:
         return reversed(self._saved_commands)
 
+    def add(self, command: str) -> None:
+        """Remember a whole command, unless it is empty or repeats the previous one."""
+        if command and self.get_strings()[-1:] != [command]:
+            super().append_string(command)
+
+    def append_string(self, string: str) -> None:
+        """Ignore a line that prompt_toolkit has accepted. The prompt passes whole commands to `add`.
+
+        One line of a continued command is useless to recall, and `is_safe_to_persist` could miss its
+        password.
+        """
+
     def store_string(self, string: str) -> None:
         self._save(string, encode_entry(string))
 
@@ -170,36 +182,6 @@ def open_history(path: str, warn: Callable[[str], None]) -> tuple[ShellHistory, 
         return ShellHistory(file, (), warn), f"can't load the history: {escape_text(path)}: {error}"
     except (OSError, ValueError) as error:
         return ShellHistory(None, (), warn), _format_failure(error)
-
-
-class CommandHistory(History):
-    """The prompt's view of `history`, which takes whole commands through `add` and ignores single lines.
-
-    One line of a continued command is useless to recall, and `is_safe_to_persist` could miss its password.
-    """
-
-    def __init__(self, history: ShellHistory) -> None:
-        super().__init__()
-        self._history = history
-        self.record_outcome = history.record_outcome
-
-    def add(self, command: str) -> None:
-        if command and self.get_strings()[-1:] != [command]:
-            self._history.append_string(command)
-
-    def load(self) -> AsyncGenerator[str]:
-        return self._history.load()
-
-    def get_strings(self) -> list[str]:
-        return self._history.get_strings()
-
-    def load_history_strings(self) -> Iterable[str]:
-        return self._history.load_history_strings()
-
-    def append_string(self, string: str) -> None:
-        """Ignore a line that prompt_toolkit has accepted."""
-
-    store_string = append_string
 
 
 class HistorySearch:

@@ -42,7 +42,7 @@ from gossip.core.settings import Settings, ShellSettings
 from gossip.core.text import is_encodable, isolate_rtl, printable
 from gossip.features.shell import output, redirection, terminal, toolkit
 from gossip.features.shell.blocking_io import TerminalWriter, open_wakeup_pipe
-from gossip.features.shell.history import CommandHistory, HistorySearch, HistorySuggestion, open_history
+from gossip.features.shell.history import HistorySearch, HistorySuggestion, ShellHistory, open_history
 from gossip.features.shell.keys import MENU_ROWS, MenuCompleter, prompt_key_bindings, uses_vi_keys
 from gossip.features.shell.notice_queue import NoticeQueue, NoticeStream, add_timestamp
 from gossip.features.shell.pasting import strip_program
@@ -205,8 +205,7 @@ class Prompt:
             stack.enter_context(redirect_stderr(stray_output))
             # Not in the constructor: the node runs while these files are read, and its notices would be lost.
             history, warning = open_history(self._history_file, self.notify)
-            commands = CommandHistory(history)
-            self._session.default_buffer.history = commands
+            self._session.default_buffer.history = history
             begins_command = Condition(lambda: not (self._search.is_on or self._command_start))
             self._session.auto_suggest = ConditionalAutoSuggest(HistorySuggestion(history), begins_command)
             if uses_vi_keys(self._keys):
@@ -219,7 +218,7 @@ class Prompt:
                     self._run_command(only)
                     self._shell.leave()
                 else:
-                    self._run_commands(commands)
+                    self._run_commands(history)
             self._is_closing = True
             self._terminal.abandon_after(_CLOSE_GRACE_S)
             self._print_notices()
@@ -287,7 +286,7 @@ class Prompt:
         """Return the command so far, given the text of the open line."""
         return strip_program(continuation.join_line(self._command_start, line))
 
-    def _run_commands(self, history: CommandHistory) -> None:
+    def _run_commands(self, history: ShellHistory) -> None:
         """Read, confirm and run lines until end of input, a command that ends the shell, or `close`."""
         while not self._is_closing:
             try:

@@ -59,9 +59,17 @@ def test_only_harmless_commands_are_saved_but_all_can_be_recalled(tmp_path: Path
     history, _ = open_history(str(path), pytest.fail)
     with history.saving():
         for line in SECRET_LINES + HARMLESS_LINES:
-            history.append_string(line)
+            history.add(line)
     assert history.get_strings() == SECRET_LINES + HARMLESS_LINES
     assert list(FileHistory(path).load_history_strings()) == HARMLESS_LINES[::-1]
+
+
+def test_single_lines_and_repeated_commands_are_ignored():
+    history, _ = open_history("", pytest.fail)
+    history.append_string("members \\")
+    for command in ("status", "status", ""):
+        history.add(command)
+    assert history.get_strings() == ["status"]
 
 
 def test_credentials_are_removed_from_an_existing_file(tmp_path: Path) -> None:
@@ -91,8 +99,8 @@ def test_a_stuck_file_blocks_nothing_and_is_reported_once(tmp_path: Path) -> Non
     history, _ = open_history(str(path), warnings.append)
     with history.saving(), path.open("rb") as other:
         fcntl.flock(other, fcntl.LOCK_EX)
-        for _ in range(150):
-            history.append_string("members")
+        for number in range(150):
+            history.add(f"members web-{number}")
         assert warnings == ["can't save the history: the file system does not respond"]
 
 
@@ -132,7 +140,7 @@ def test_a_refusal_lasts_until_the_command_is_accepted(tmp_path):
         history, _ = open_history(path, pytest.fail)
         with history.saving():
             if is_refused:  # the retry is Up and Enter, which adds no duplicate
-                history.append_string("explain web-9")
+                history.add("explain web-9")
             history.record_outcome("explain web-9", is_refused)
         assert history.was_refused("explain web-9") is is_refused
         assert open_history(path, pytest.fail)[0].was_refused("explain web-9") is is_refused
@@ -144,7 +152,7 @@ def test_a_pasted_log_can_be_recalled_but_is_not_saved(tmp_path):
     history, _ = open_history(path, pytest.fail)
     with history.saving():
         for line in ["gossipd status", *(f"Jan 5 web-1 app: request {number}" for number in range(40))]:
-            history.append_string(line)
+            history.add(line)
             history.record_outcome(line, is_refused=line.startswith("Jan"))
     assert len(history.get_strings()) == 41
     assert HistoryFile(path).load() == ["gossipd status"]
@@ -154,10 +162,10 @@ def test_refused_lines_do_not_displace_accepted_commands(tmp_path):
     path = str(tmp_path / "history")
     history, _ = open_history(path, pytest.fail)
     with history.saving():
-        history.append_string("members role=web")
+        history.add("members role=web")
         for number in range(40):
             line = f"+ echo {number} {'word ' * 800}"
-            history.append_string(line)
+            history.add(line)
             history.record_outcome(line, is_refused=True)
     assert HistoryFile(path).load()[0] == "members role=web"
     assert Path(path).stat().st_size <= FILE_MAX_BYTES
