@@ -60,22 +60,12 @@ class HttpResponse(NamedTuple):
 
 
 class HttpEndpoints:
-    """Routes requests to one node's endpoints.
+    """Routes requests to one node's endpoints."""
 
-    `count_response` receives the status code of every response.
-    """
-
-    def __init__(
-        self,
-        node: RunningNode,
-        readiness: Readiness,
-        registry: CollectorRegistry,
-        count_response: Callable[[str], None],
-    ) -> None:
+    def __init__(self, node: RunningNode, readiness: Readiness, registry: CollectorRegistry) -> None:
         self._node = node
         self._readiness = readiness
         self._registry = registry
-        self._count_response = count_response
         self._routes: dict[str, Callable[[str, str], HttpResponse]] = {
             "/": self._index,
             "/metrics": self._metrics,
@@ -86,16 +76,12 @@ class HttpEndpoints:
         }
 
     def respond(self, method: str, path: str, query: str, accept: str) -> HttpResponse:
-        """Return the response to a request and count it. `accept` is the request's Accept header."""
-        response = self._route(method, path, query, accept)
-        self._count_response(response.status[:3])
-        return response
-
-    def _route(self, method: str, path: str, query: str, accept: str) -> HttpResponse:
         """Call the handler for `path`. Returns 404 for an unknown path, and 405 for an unknown method.
 
         Load balancers such as HAProxy probe with OPTIONS, so the probes answer it as they answer GET. No
         response has CORS headers, so a browser's preflight request still fails.
+
+        `accept` is the request's Accept header.
         """
         handler = self._routes.get(path)
         if method == "OPTIONS" and (handler is not None or path == "*"):

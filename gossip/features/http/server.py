@@ -46,7 +46,7 @@ _TOO_LARGE = (
     b"expected headers of at most 16 KiB\r\n"
 )
 
-type SiteHandler = Callable[[Mapping[str, Any]], HttpResponse | None]
+type Responder = Callable[[Mapping[str, Any]], HttpResponse]
 type Application = Callable[[dict[str, Any], Callable[..., object]], Iterable[bytes]]
 
 
@@ -61,22 +61,16 @@ class HandlerCrashError(Exception):
 class HttpServer:
     """Serves HTTP at `settings.listen`. The constructor binds the socket and raises OSError if it cannot.
 
-    `site` sees each request's WSGI environment first. If it returns None, `respond` is called with the
-    method, path, query string and Accept header.
+    `respond` is called with each request's WSGI environment.
     """
 
-    def __init__(
-        self,
-        respond: Callable[[str, str, str, str], HttpResponse],
-        settings: HttpSettings,
-        site: SiteHandler | None = None,
-    ) -> None:
+    def __init__(self, respond: Responder, settings: HttpSettings) -> None:
         host, port = parse_listen_address(settings.listen)
         sock = open_listening_socket(host, port, _BACKLOG)
         # Without a name, gevent would look one up in DNS and block.
         self._server = _Server(
             sock,
-            _make_application(respond, site),
+            _make_application(respond),
             spawn=Pool(),
             log=None,
             error_log=None,
@@ -107,20 +101,14 @@ def _tick_forever(on_tick: Callable[[float], None]) -> None:
         on_tick(max(0.0, monotonic() - due))
 
 
-def _make_application(
-    respond: Callable[[str, str, str, str], HttpResponse], site: SiteHandler | None
-) -> Application:
-    """Return the WSGI application, which tries `site` and then `respond`, and disables caching and
-    keep-alive.
-    """
+def _make_application(respond: Responder) -> Application:
+    """Return the WSGI application, which calls `respond`, and disables caching and keep-alive."""
 
     def application(environ: dict[str, Any], start_response: Callable[..., object]) -> Iterable[bytes]:
         """Serve one WSGI request."""
-        method, path, query = (environ[key] for key in ("REQUEST_METHOD", "PATH_INFO", "QUERY_STRING"))
         response = _BUSY
-        if path in PROBE_PATHS or environ[CLIENT_KEY].begin_work():
-            from_site = None if site is None else site(environ)
-            response = from_site or respond(method, path, query, environ.get("HTTP_ACCEPT", ""))
+        if environ["PATH_INFO"] in PROBE_PATHS or environ[CLIENT_KEY].begin_work():
+            response = respond(environ)
         if response.stream is not None and not environ[CLIENT_KEY].begin_stream():
             response = _TOO_MANY_STREAMS
         headers = [
@@ -131,7 +119,7 @@ def _make_application(
             *response.headers,
         ]
         start_response(response.status, headers)
-        if method == "HEAD":
+        if environ["REQUEST_METHOD"] == "HEAD":
             return []
         return [response.body] if response.stream is None else response.stream
 

@@ -143,7 +143,7 @@ def write_or_serve(
     ended = Flag()
     try:
         listen = HttpSettings(listen=f"{_HOST}:{args.port}")
-        server = HttpServer(lambda *_: _NOT_FOUND, listen, private.answer)
+        server = HttpServer(private.answer, listen)
     except OSError as error:
         raise ConfigError(f"--port {args.port}: {error.strerror}") from None
     server.start(lambda _: None)

@@ -30,9 +30,7 @@ class DiscoveryOutputs(FakeNodeApi):
         super().__init__()
         self._world = world
         self._zone = DnsZone("gossip", self, lambda: None)
-        self._pages = HttpEndpoints(
-            self, Readiness(self, settings_with_seeds()), CollectorRegistry(), lambda code: None
-        )
+        self._pages = HttpEndpoints(self, Readiness(self, settings_with_seeds()), CollectorRegistry())
 
     def status(self) -> NodeStatus:
         return self._world.node.views.status()

@@ -54,7 +54,7 @@ def read_srv(site, name):
 
 def ask_sd(site, query):
     ready = SimpleNamespace(why_not_discoverable=lambda: None)
-    return HttpEndpoints(site, ready, None, lambda code: None).respond("GET", "/sd", query, "")
+    return HttpEndpoints(site, ready, None).respond("GET", "/sd", query, "")
 
 
 def read_sd(site, query):

@@ -72,7 +72,7 @@ class Outputs(FakeNodeApi):
         else:
             self._directory = build_directory(self, self.config.current)
         self.zone = DnsZone("gossip", self, lambda: None)
-        self.pages = HttpEndpoints(self, SimpleNamespace(why_not_discoverable=lambda: None), None, str)
+        self.pages = HttpEndpoints(self, SimpleNamespace(why_not_discoverable=lambda: None), None)
         self.catalog = ConsulApi(self, lambda: None)
         self.feed = ClusterFeed(self, "")
 

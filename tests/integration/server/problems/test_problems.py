@@ -278,9 +278,7 @@ CASES = [
 
 def fetch(node, path):
     metrics = StateMetrics(node, Settings, bool, int, problems=lambda: read_problems(node))
-    endpoints = HttpEndpoints(
-        node, node.readiness, build_registry(EventMetrics(), metrics), lambda code: None
-    )
+    endpoints = HttpEndpoints(node, node.readiness, build_registry(EventMetrics(), metrics))
     return endpoints.respond("GET", path, "", "")
 
 

@@ -34,8 +34,7 @@ class Site:
         self.node, self.counters = FakeNodeApi(), EventMetrics()
         self.readiness = Readiness(self.node, settings or settings_with_seeds())
         registry = build_registry(self.counters, make_state_metrics(self.node))
-        self.codes: list[str] = []
-        self._pages = HttpEndpoints(self.node, self.readiness, registry, self.codes.append)
+        self._pages = HttpEndpoints(self.node, self.readiness, registry)
 
     def get(self, path: str, query: str = "", *, method: str = "GET", accept: str = "") -> HttpResponse:
         return self._pages.respond(method, path, query, accept)
@@ -209,7 +208,6 @@ def test_health_and_readiness_say_why_not() -> None:
     assert site.get("/readyz").status == "503 Service Unavailable"
     assert site.get("/readyz").body == str(site.readiness.why_not_ready()).encode() + b"\n"
     assert Site().get("/readyz").body == b"ready\n"
-    assert site.codes == ["200", "503", "503", "503", "503"]
 
 
 def test_every_code_that_is_answered_is_counted() -> None:

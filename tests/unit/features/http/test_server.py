@@ -37,12 +37,17 @@ def echo(method: str, path: str, query: str, accept: str) -> HttpResponse:
     return HttpResponse("200 OK", f"{method} {path} {query} {accept}".encode())
 
 
+def open_server(answer: Answer, settings: HttpSettings) -> HttpServer:
+    keys = ("REQUEST_METHOD", "PATH_INFO", "QUERY_STRING", "HTTP_ACCEPT")
+    return HttpServer(lambda environ: answer(*(environ.get(key, "") for key in keys)), settings)
+
+
 @contextmanager
 def serving(answer: Answer = echo, **given: Any) -> Iterator[int]:
     """Serve pages on a free port."""
     port = free_ports(1)[0]
     settings = HttpSettings(listen=f":{port}", **{"timeout_s": 5.0, **given})
-    server = HttpServer(answer, settings)
+    server = open_server(answer, settings)
     server.start(lambda late_s: None)
     try:
         yield port
@@ -353,7 +358,7 @@ def test_valid_listen_addresses(listen: str) -> None:
 )
 def test_it_listens_there_and_nowhere_else(listen: str, host: str) -> None:
     port = free_ports(1)[0]
-    server = HttpServer(echo, HttpSettings(listen=listen.format(port)))
+    server = open_server(echo, HttpSettings(listen=listen.format(port)))
     server.start(lambda late_s: None)
     try:
         for other in (HOST, "::1", "127.0.0.2"):
