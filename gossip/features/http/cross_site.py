@@ -10,7 +10,7 @@ from ipaddress import ip_address
 from typing import Any, Final
 
 from gossip.core.text import printable
-from gossip.features.http.pages import HttpResponse
+from gossip.features.http.pages import HttpResponse, text_response
 
 _PORT: Final = re.compile(r":\d+\Z")
 _BROWSER_HEADERS: Final = ("HTTP_ORIGIN", "HTTP_REFERER", "HTTP_SEC_FETCH_SITE")
@@ -33,15 +33,13 @@ def reject_cross_site(environ: Mapping[str, Any], names: Collection[str]) -> Htt
     if not _is_allowed_host(host, names):
         name = printable(ascii(_PORT.sub("", host))[1:-1], _NAME_MAX)
         advice = f"add {name} to http.names" if name else "send a Host header"
-        return HttpResponse(
-            "421 Misdirected Request", f"open this page by an IP address, or {advice}\n".encode()
-        )
+        return text_response("421 Misdirected Request", f"open this page by an IP address, or {advice}")
     site = environ.get("HTTP_SEC_FETCH_SITE", "none")
     is_link = environ.get("HTTP_SEC_FETCH_MODE") == "navigate" and not path.startswith("/page/")
     origin = environ.get("HTTP_ORIGIN", f"http://{host}").partition("://")[2]
     if (site in ("none", "same-origin") or is_link) and origin == host:
         return None
-    return HttpResponse("403 Forbidden", b"cross-site requests are not allowed\n")
+    return text_response("403 Forbidden", "cross-site requests are not allowed")
 
 
 def _is_browser(environ: Mapping[str, Any]) -> bool:
