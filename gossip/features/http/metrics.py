@@ -296,21 +296,16 @@ def _label(value: str, known: Sequence[str]) -> str:
 # Metrics that are read from the node at each scrape.
 
 
-# The metrics of each log shipper: type, name and help text. `_shipper_values` has the same order.
+# The metrics of each log shipper: type, name, the field of `ShipperView`, and help text.
 _SHIPPER_METRICS: Final = (
-    (GaugeMetricFamily, "lag_seconds", "Age of the oldest undelivered log line."),
-    (GaugeMetricFamily, "lag_bytes", "Log bytes not yet delivered."),
-    (GaugeMetricFamily, "lag_lines", "Log lines not yet delivered."),
-    (CounterMetricFamily, "lines", "Log lines delivered."),
-    (CounterMetricFamily, "retries", "Attempts to send log lines after a failure."),
-    (CounterMetricFamily, "lines_dropped", "Log lines lost because the spool was full."),
-    (CounterMetricFamily, "lines_refused", "Log lines that the collector rejected."),
+    (GaugeMetricFamily, "lag_seconds", "lag_s", "Age of the oldest undelivered log line."),
+    (GaugeMetricFamily, "lag_bytes", "lag_bytes", "Log bytes not yet delivered."),
+    (GaugeMetricFamily, "lag_lines", "lag_events", "Log lines not yet delivered."),
+    (CounterMetricFamily, "lines", "sent", "Log lines delivered."),
+    (CounterMetricFamily, "retries", "retries", "Attempts to send log lines after a failure."),
+    (CounterMetricFamily, "lines_dropped", "dropped", "Log lines lost because the spool was full."),
+    (CounterMetricFamily, "lines_refused", "refused", "Log lines that the collector rejected."),
 )
-
-
-def _shipper_values(view: ShipperView) -> tuple[float, ...]:
-    """Return a shipper's value for each row of `_SHIPPER_METRICS`."""
-    return view.lag_s, view.lag_bytes, view.lag_events, view.sent, view.retries, view.dropped, view.refused
 
 
 class StateMetrics(Struct, frozen=True, eq=False):
@@ -420,10 +415,10 @@ class StateMetrics(Struct, frozen=True, eq=False):
     def _shipper_metrics(self) -> Iterator[Metric]:
         """Yield each metric in `_SHIPPER_METRICS`, with one series per log shipper."""
         shippers = self.shipping()
-        for index, (kind, name, help_text) in enumerate(_SHIPPER_METRICS):
+        for kind, name, field, help_text in _SHIPPER_METRICS:
             family = kind(f"gossipd_ship_{name}", help_text, labels=["shipper"])
             for shipper in shippers:
-                family.add_metric([shipper.name], _shipper_values(shipper)[index])
+                family.add_metric([shipper.name], getattr(shipper, field))
             yield family
 
 
