@@ -5,7 +5,6 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Protocol
 
 import gevent
 from gevent import Greenlet, Timeout
@@ -17,15 +16,13 @@ from gossip.common.config.hooks import HOST_EVENTS, Hook, parse_hook
 from gossip.common.util.same_program import is_same_program
 from gossip.common.util.termination import LONG_GRACE_S
 from gossip.core import events as ev
-from gossip.core.dissemination.completeness import Awaited
-from gossip.core.host import HostId
 from gossip.core.settings import LiveSettings
 from gossip.core.user_messages import find_refusal
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address, is_allowed
 from gossip.features.hooks.invocation import HookEvent
 from gossip.features.hooks.reporter import HookReporter, Report
-from gossip.features.hooks.runner import HookResult, HookRunner, QueuedRun
+from gossip.features.hooks.runner import HookNode, HookResult, HookRunner, QueuedRun
 from gossip.features.hooks.state import SavedReports, index_by_key
 from gossip.features.hooks.write_ahead import WriteAhead
 from gossip.server.log.daemon_events import HookStateDamaged
@@ -33,23 +30,6 @@ from gossip.server.net.queries import QueryError
 
 _KILL_TIMEOUT_S = LONG_GRACE_S + 1.0  # how long `close` waits for programs to die
 _POLL_S = 0.25
-
-
-class HookNode(Protocol):
-    """The part of a running node that hooks use. `Daemon` implements this."""
-
-    @property
-    def address(self) -> Address: ...
-    @property
-    def is_health_presumed(self) -> bool: ...
-    def member(self, address: Address) -> MemberView | None: ...
-    def find_host(self, host: HostId) -> MemberView | None: ...
-    def list_hosts(self) -> Sequence[MemberView]: ...
-    def find_awaited(self) -> Awaited | None: ...
-    def emit(self, event: ev.Event) -> None: ...
-    def report_exhaustion(self, resource: str, /) -> object: ...
-    def try_save(self, within_s: float, /) -> str: ...
-    def schedule_save(self) -> None: ...
 
 
 class Hooks:
@@ -71,14 +51,7 @@ class Hooks:
         self._resumers = [gevent.spawn(self._resume_own_health), gevent.spawn(self._resume_departures)]
 
     def _start_runner(self, hook: Hook) -> HookRunner:
-        return HookRunner(
-            hook,
-            self._settings,
-            emit=self._node.emit,
-            on_exhaustion=self._node.report_exhaustion,
-            save_ahead=self._save_ahead,
-            schedule_save=self._node.schedule_save,
-        )
+        return HookRunner(hook, self._settings, self._node, self._save_ahead)
 
     def apply_settings(self) -> None:
         """Start the hooks that are new in `hooks.run`, and remove those that it no longer has."""

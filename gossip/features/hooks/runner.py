@@ -5,11 +5,13 @@ import re
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from typing import Protocol
 
 import gevent
 from gevent import Greenlet, GreenletExit
 from gevent.event import AsyncResult
 from gevent.event import Event as Flag
+from msgspec import Struct, field
 
 from gossip.common.config.hooks import HEALTH_EVENTS, Hook
 from gossip.common.util.child_process import STUCK_POLL_S, SpawnResourceError, run_program
@@ -18,9 +20,12 @@ from gossip.common.util.password_redaction import redact_passwords
 from gossip.common.util.stuck_run import StuckRun
 from gossip.common.util.termination import LONG_GRACE_S
 from gossip.core import events as ev
+from gossip.core.dissemination.completeness import Awaited
+from gossip.core.host import HostId
 from gossip.core.settings import LiveSettings
 from gossip.core.text import printable
 from gossip.core.user_messages import MAX_ANSWER_BYTES
+from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
 from gossip.features.hooks.invocation import HookEvent
 from gossip.features.hooks.reporter import Report
@@ -32,24 +37,35 @@ _UNSAVED_SHARE = 0.1  # of a long queue, which would otherwise cause one save fo
 type HookResult = tuple[str, bytes]  # the error ("" on success) and the program's output
 
 
-class QueuedRun:
+class HookNode(Protocol):
+    """The part of a running node that hooks use. `Daemon` implements this."""
+
+    @property
+    def address(self) -> Address: ...
+    @property
+    def is_health_presumed(self) -> bool: ...
+    def member(self, address: Address) -> MemberView | None: ...
+    def find_host(self, host: HostId) -> MemberView | None: ...
+    def list_hosts(self) -> Sequence[MemberView]: ...
+    def find_awaited(self) -> Awaited | None: ...
+    def emit(self, event: ev.Event) -> None: ...
+    def report_exhaustion(self, resource: str, /) -> object: ...
+    def try_save(self, within_s: float, /) -> str: ...
+    def schedule_save(self) -> None: ...
+
+
+class QueuedRun(Struct, eq=False):
     """A run of a hook. It starts once the results in `after` are ready, and sets `done`.
 
     `reports` has the report that caused a member event, and the latest one that was coalesced with it.
     """
 
-    def __init__(
-        self,
-        hook_event: HookEvent,
-        reports: Sequence[Report] = (),
-        after: Sequence[AsyncResult[HookResult]] = (),
-    ) -> None:
-        self.hook_event = hook_event
-        self.reports = reports
-        self.after = after
-        self.save: Greenlet | None = None  # the one that must precede the run
-        self.is_last_attempt = False
-        self.done: AsyncResult[HookResult] = AsyncResult()
+    hook_event: HookEvent
+    reports: Sequence[Report] = ()
+    after: Sequence[AsyncResult[HookResult]] = ()
+    save: Greenlet | None = None  # the one that must precede the run
+    is_last_attempt: bool = False
+    done: AsyncResult[HookResult] = field(default_factory=AsyncResult)
 
     @property
     def address(self) -> Address:
@@ -59,28 +75,17 @@ class QueuedRun:
 class HookRunner:
     """The queue and worker greenlet of one hook.
 
-    emit: receives an event for each run that finished, failed or was skipped.
-    on_exhaustion: receives the name of the exhausted resource each time a program cannot start.
-    save_ahead: as `WriteAhead.request`; it returns None if the node has no data directory.
-    schedule_save: asks for a save, for which nothing waits.
+    `node` receives an event for each run that finished, failed or was skipped. `save_ahead` is as
+    `WriteAhead.request`; it returns None if the node has no data directory.
     """
 
     def __init__(
-        self,
-        hook: Hook,
-        settings: LiveSettings,
-        *,
-        emit: Callable[[ev.Event], None],
-        on_exhaustion: Callable[[str], object],
-        save_ahead: Callable[[], Greenlet | None],
-        schedule_save: Callable[[], None],
+        self, hook: Hook, settings: LiveSettings, node: HookNode, save_ahead: Callable[[], Greenlet | None]
     ) -> None:
         self.hook = hook
         self._settings = settings
-        self._emit = emit
-        self._on_exhaustion = on_exhaustion
+        self._node = node
         self._save_ahead = save_ahead
-        self._schedule_save = schedule_save
         self._queue: deque[QueuedRun] = deque()
         self._has_runs = Flag()
         self._next: QueuedRun | None = None  # taken from the queue, but not started
@@ -141,7 +146,7 @@ class HookRunner:
                 self._skip(run, reason, problem)
 
     def _skip(self, run: QueuedRun, reason: ev.HookSkipReason, problem: str) -> None:
-        self._emit(ev.HookSkipped(self.hook.text, run.hook_event.trigger, run.address, reason))
+        self._node.emit(ev.HookSkipped(self.hook.text, run.hook_event.trigger, run.address, reason))
         run.done.set((problem, b""))
 
     def _run(self) -> None:
@@ -170,7 +175,7 @@ class HookRunner:
                     run.done.set(self._execute(run.hook_event))
                 except SpawnResourceError as error:
                     self._next = run
-                    self._on_exhaustion(error.resource)
+                    self._node.report_exhaustion(error.resource)
                     gevent.sleep(EXHAUSTION_RETRY_S)
             self._next = None
 
@@ -194,7 +199,7 @@ class HookRunner:
             self._unsaved_starts += 1
         if self._unsaved_starts > _UNSAVED_SHARE * len(self._queue):
             self._unsaved_starts = 0
-            self._schedule_save()
+            self._node.schedule_save()
 
     def _execute(self, hook_event: HookEvent) -> HookResult:
         """Run the program once, emit the outcome and return the result. Raises SpawnResourceError."""
@@ -230,9 +235,9 @@ class HookRunner:
         logged = printable(redact_passwords(printed, hook.program), _LOGGED_MAX) if printed else None
         address = hook_event.member.entry.address
         if problem:
-            self._emit(ev.HookFailed(hook.text, hook_event.trigger, address, took_ms, logged, problem))
+            self._node.emit(ev.HookFailed(hook.text, hook_event.trigger, address, took_ms, logged, problem))
         else:
-            self._emit(ev.HookFinished(hook.text, hook_event.trigger, address, took_ms, logged))
+            self._node.emit(ev.HookFinished(hook.text, hook_event.trigger, address, took_ms, logged))
 
 
 def _supersedes(event: str, earlier: str) -> bool:
