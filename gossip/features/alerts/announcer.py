@@ -11,13 +11,12 @@ But they count as unconfirmed until they have lasted again, or a power-on would 
 from collections.abc import Sequence
 from math import inf
 from time import monotonic, time
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple
 
 import gevent
 from gevent.event import Event as Flag
 from msgspec.structs import replace
 
-from gossip.core.snapshot import CheckState
 from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.problem_names import UNCONFIRMED, parse_problem_name
 from gossip.features.alerts.own_troubles import TroubledNode, TroubleFinder
@@ -25,13 +24,6 @@ from gossip.server.api import Problem
 
 _POLL_S: Final = 30.0  # for a certificate's expiry, and in case rounds are long or have stalled
 _REDISCOVERY_S: Final = 45.0  # discovery waits for up to 30 s, and a silent collector takes 10 s to fail
-
-
-class AnnouncingNode(TroubledNode, Protocol):
-    """What the announcer needs of the daemon."""
-
-    def announce_problems(self, problems: tuple[FailingCheck, ...]) -> None: ...
-    def set_check_state(self, state: CheckState) -> None: ...
 
 
 class _Sighting(NamedTuple):
@@ -45,7 +37,7 @@ class _Sighting(NamedTuple):
 class ProblemAnnouncer:
     """Watch a node's problems in the background until `close`."""
 
-    def __init__(self, node: AnnouncingNode) -> None:
+    def __init__(self, node: TroubledNode) -> None:
         self._node = node
         self._finder = TroubleFinder(node)
         # By the problem's name and `Trouble.part`, which is None for a problem that awaits its rediscovery.

@@ -11,6 +11,7 @@ from gossip.core.views.fallback import read_declared_checks
 from gossip.core.views.models import MemberView
 from gossip.core.views.selection import Service
 from gossip.core.wire.address import Address
+from gossip.core.wire.health_tags import FailingCheck
 from gossip.core.wire.problem_names import AnnouncedKind, name_problem
 from gossip.server.api import Problem, RunningNode
 
@@ -38,7 +39,7 @@ _UNREPAIRED: Final = "unrepaired"
 
 
 class TroubledNode(RunningNode, Protocol):
-    """What the finder needs of the daemon."""
+    """What the finder and the announcer need of the daemon."""
 
     @property
     def tls(self) -> TlsPolicy | None: ...
@@ -48,6 +49,8 @@ class TroubledNode(RunningNode, Protocol):
     def has_never_saved(self) -> bool: ...
     @property
     def check_state(self) -> CheckState: ...
+    def set_check_state(self, state: CheckState) -> None: ...
+    def announce_problems(self, problems: tuple[FailingCheck, ...]) -> None: ...
 
 
 class Trouble(NamedTuple):
