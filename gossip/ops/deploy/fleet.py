@@ -156,14 +156,14 @@ class Fleet:
         self.is_interactive = sys.stdin is not None and sys.stdin.isatty()
         self._may_prompt = self.is_interactive
 
-    def run_parallel[Item](
+    def run_parallel[Item, Result](
         self,
-        work: Callable[[Item], object],
+        work: Callable[[Item], Result],
         items: Sequence[Item],
         on_signal: Callable[[int], object] | None = None,
         signals: Sequence[int] = (signal.SIGINT,),
-    ) -> None:
-        """Call `work` for each item in a thread pool, and serve prompts until all calls have returned.
+    ) -> list[Result]:
+        """Call `work` for each item in a thread pool, serve prompts meanwhile, and return the results.
 
         Each of the `signals` calls `on_signal` with its number (default: `abort`), and KeyboardInterrupt is
         raised once the workers have finished. An exception from `work` is re-raised then, too. Signals are
@@ -186,11 +186,11 @@ class Fleet:
                         self.abort()
                     else:
                         on_signal(number)
-        for job in jobs:
-            job.result()  # re-raises an exception from the worker
+        results = [job.result() for job in jobs]  # re-raises an exception from the worker
         if was_interrupted or self._signals:
             self._signals.clear()
             raise KeyboardInterrupt
+        return results
 
     def capture_error(self, work: Callable[[], object]) -> str:
         """Call `work` and return the message of its DeployError ("interrupted" after `abort`), or "" on

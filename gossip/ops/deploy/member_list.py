@@ -23,6 +23,7 @@ from gossip.ops.call import NODE_ARGUMENT_HELP
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.bootstrap import REPLY_TIMEOUT_S
 from gossip.ops.deploy.fleet import Fleet
+from gossip.ops.deploy.ssh import BootstrapSession
 
 USAGE: Final = 2
 NO_NODE: Final = 3
@@ -93,22 +94,19 @@ def fetch_cluster_view(at: str, selector: str | None, fleet: Fleet) -> ClusterVi
     if not at and (sock := connect_local_node(selector, may_change=False)):
         with closing(ControlClient(sock, REPLY_TIMEOUT_S)) as node:
             return wait_for_complete_view(partial(node.request, do="look"), fleet.stopped)
-    views: list[ClusterView] = []
     name = at or "this host"
 
-    def fetch(destination: str) -> None:
+    def look(remote: BootstrapSession) -> dict[str, Any]:
+        reply = remote.request(node="", request={"do": "look"})
+        if "picture" not in reply:
+            raise DeployError(f"{name}: {reply['problem']}")
+        return reply
+
+    def fetch(destination: str) -> ClusterView:
         with closing(fleet.connect(name, destination)) as remote:
+            return wait_for_complete_view(partial(look, remote), fleet.stopped)
 
-            def fetch() -> dict[str, Any]:
-                reply = remote.request(node="", request={"do": "look"})
-                if "picture" not in reply:
-                    raise DeployError(f"{name}: {reply['problem']}")
-                return reply
-
-            views.append(wait_for_complete_view(fetch, fleet.stopped))
-
-    fleet.run_parallel(fetch, [at])
-    return views[0]
+    return fleet.run_parallel(fetch, [at])[0]
 
 
 def wait_for_complete_view(fetch: Callable[[], Mapping[str, Any]], stopped: Event) -> ClusterView:

@@ -101,19 +101,17 @@ def _shares_network(alias: _SshConfig, at: str, at_config: _SshConfig) -> bool:
 
 def _reaches_members(routes: Mapping[str, Destination], view: ClusterView, fleet: Fleet) -> bool:
     """Return whether a login by one of the first few `routes`, keyed by member id, finds its member."""
-    reached = []
 
-    def try_logins(member_ids: Sequence[str]) -> None:
+    def try_logins(member_ids: Sequence[str]) -> bool:
         for member_id in member_ids:
             route = routes[member_id]
             with suppress(DeployError), closing(fleet.connect(route.host, str(route))) as remote:
                 reply = remote.request(node=member_id, request={"do": "look"})
                 if "picture" in reply and is_listed_node(view, read_view(reply).own):
-                    reached.append(member_id)
-                    return
+                    return True
+        return False
 
-    fleet.run_parallel(try_logins, [[*routes][:_TEST_LOGINS_MAX]])
-    return bool(reached)
+    return fleet.run_parallel(try_logins, [[*routes][:_TEST_LOGINS_MAX]])[0]
 
 
 def _read_special_configs(hosts: Set[str], defaults: _SshConfig) -> dict[str, _SshConfig]:
