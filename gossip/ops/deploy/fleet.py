@@ -147,7 +147,6 @@ class Fleet:
         self.stopped = Event()
         self._connecting = BoundedSemaphore(_CONNECTING_MAX)
         self._sessions_lock = Lock()
-        self._sessions: list[SshSession] = []
         self._abort_callbacks: list[Callable[[], None]] = []
         self._signals: deque[int] = deque()  # received, but not handled yet
         # Not a SimpleQueue: its `get` blocks for ever if the timeout passes while a signal is handled.
@@ -233,7 +232,7 @@ class Fleet:
             if self.stopped.is_set():
                 raise DeployError("interrupted")
             opened = start(partial(self._prompt, name))
-            self._sessions.append(opened)
+            self._abort_callbacks.append(opened.abort)
         return opened
 
     @contextmanager
@@ -253,8 +252,6 @@ class Fleet:
         """End all sessions and refuse new ones, so that all workers finish."""
         with self._sessions_lock:
             self.stopped.set()
-            for session in self._sessions:
-                session.abort()
             for callback in self._abort_callbacks:
                 callback()
 
