@@ -19,14 +19,12 @@ from gossip.common.control.waiting import why_waiting
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.util.terminal import print_error, print_note
 from gossip.core.text import printable
-from gossip.ops.call import NODE_ARGUMENT_HELP
+from gossip.ops.call import EXIT_NO_NODE, EXIT_USAGE, NODE_ARGUMENT_HELP
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.bootstrap import REPLY_TIMEOUT_S
 from gossip.ops.deploy.fleet import Fleet
 from gossip.ops.deploy.ssh import BootstrapSession
 
-USAGE: Final = 2
-NO_NODE: Final = 3
 _JOIN_WAIT_S: Final = 5.0  # a node that can reach its seeds joins faster
 _POLL_INTERVAL_S: Final = 0.25
 
@@ -40,7 +38,7 @@ def add_node_arguments(parser: CommandLineParser) -> None:
 def report_fetch_error(error: SocketError | DeployError) -> int:
     """Print an error of `fetch_cluster_view`, and return the exit status for it."""
     print_error(error)
-    return USAGE if isinstance(error, AmbiguousNodeError) else NO_NODE
+    return EXIT_USAGE if isinstance(error, AmbiguousNodeError) else EXIT_NO_NODE
 
 
 def is_listed_node(view: ClusterView, own_row: MemberRow) -> bool:

@@ -487,11 +487,8 @@ def destination_args(destination: str) -> list[str]:
     if destination.startswith("ssh://"):
         return ["--", destination]
     parts = Destination.parse(destination)
-    return [
-        *(["-p", parts.port] if parts.port else []),
-        "--",
-        f"{parts.user and f'{parts.user}@'}{parts.host}",
-    ]
+    port_option = ["-p", parts.port] if parts.port else []
+    return [*port_option, "--", str(parts._replace(port=""))]
 
 
 def _ssh_prompt(text: str, is_hidden: bool) -> LoginPrompt:

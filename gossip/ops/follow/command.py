@@ -38,7 +38,7 @@ from gossip.common.util.program import list_shipped_directory
 from gossip.common.util.terminal import print_error, print_note, redirect_to_null
 from gossip.common.util.text_file import UnreadableError, read_verbatim
 from gossip.core.text import printable
-from gossip.ops.call import EXIT_NO_NODE, EXIT_OK, EXIT_REFUSED, EXIT_USAGE
+from gossip.ops.call import EXIT_NO_NODE, EXIT_OK, EXIT_REFUSED, EXIT_USAGE, NODE_ARGUMENT_HELP
 from gossip.ops.follow import OUTPUT_MAX, FollowError
 from gossip.ops.follow.exec_command import ExecError, FollowCommand
 from gossip.ops.follow.marker import PendingMarker, Stage
@@ -85,7 +85,6 @@ Filters for lists of members:
   at_port("http")             members with a port in the tag `http`, which is used in their address and port
 """
 _VALIDATE_HELP = 'command to run before --exec, e.g. "nginx -t"; if it fails, the previous file is put back'
-_SOCKET_HELP = "the node's name, port, ip:port or control socket; optional if only one node is running"
 
 
 def main(argv: Sequence[str]) -> int:
@@ -176,7 +175,7 @@ def _parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
         default=1.0,
         help="write once the members have not changed for S seconds (default 1)",
     )
-    add("--socket", metavar="NODE", help=_SOCKET_HELP)
+    add("--socket", metavar="NODE", help=NODE_ARGUMENT_HELP)
     args = parser.parse_args(argv)
     for each in args.var:
         if not each.partition("=")[0].isidentifier() or "=" not in each:
