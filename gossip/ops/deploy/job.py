@@ -201,7 +201,9 @@ class Job:
 
         def build_request() -> dict[str, Any]:
             on_login()
-            return self._build_request()
+            start = None if self.may_have_started else asdict(self._command)
+            self.may_have_started = True
+            return {"id": self._id, "next": self._next_event, "start": start}
 
         events = session.read_events(build_request)
         try:
@@ -226,11 +228,6 @@ class Job:
         """Show and keep the last line of output, if it is unterminated."""
         self._show(self._display_splitter.flush())
         self._keep(self._capture_splitter.flush() if self._capture_splitter else [])
-
-    def _build_request(self) -> dict[str, Any]:
-        start = None if self.may_have_started else asdict(self._command)
-        self.may_have_started = True
-        return {"id": self._id, "next": self._next_event, "start": start}
 
     def _handle_event(self, event: dict[str, Any]) -> None:
         if event["number"] > self._next_event:

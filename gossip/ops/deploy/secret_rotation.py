@@ -121,7 +121,8 @@ class _RotationHost:
         """Update the host's file and reload its node, as needed. Raises DeployError if the step has no
         effect.
         """
-        if text := self._text_for_step(secrets):
+        if not self.is_at_step(secrets):
+            text = reissue_pass(self._pass, secrets) if self._pass else format_secrets(secrets)
             self._sync_file(text, secrets)
         if self._needs_reload(secrets):
             reply = self.request(do="run", line="reload")
@@ -195,12 +196,6 @@ class _RotationHost:
             new = "a new pass" if has_pass else "the current one"
             return f"this host has a different secret; give it {new} with `gossipd install --secret`"
         return ""
-
-    def _text_for_step(self, secrets: Sequence[Secret]) -> str:
-        """Return the secrets or the new pass to write for this step, or "" if the file is up to date."""
-        if self.is_at_step(secrets):
-            return ""
-        return reissue_pass(self._pass, secrets) if self._pass else format_secrets(secrets)
 
     def _status(self) -> dict[str, Any] | None:
         """Return the node's `status --json`, or None if no node is running. Raises DeployError."""

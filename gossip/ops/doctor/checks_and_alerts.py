@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 from urllib.parse import urlsplit
 
-import gevent
+from gevent.pool import Group
 
 from gossip.common.config.receivers import ReceiverSpec, parse_receiver
 from gossip.common.util.program import adapt_references
@@ -59,11 +59,12 @@ def check_alerts(
 def check_receivers(urls: Sequence[str], failing: Mapping[str, str]) -> Iterator[Finding]:
     """Report the receivers that this host cannot connect to, except those already known to be `failing`.
 
-    Connects to each receiver, but sends no request.
+    Connects to all receivers with a URL concurrently, but sends no request.
     """
     test = adapt_references("`gossipd.py notify --test --config FILE`")
-    for receiver, error in _find_unreachable([*map(parse_receiver, urls)]):
-        if receiver.name not in failing:
+    receivers = [each for each in map(parse_receiver, urls) if each.url]
+    for receiver, error in zip(receivers, Group().map(_connect, receivers), strict=True):
+        if error is not None and receiver.name not in failing:
             # The service may have CAs or a proxy that this shell lacks. Both matter only for HTTPS.
             is_certain = (
                 urlsplit(receiver.url).scheme == "http"
@@ -73,12 +74,6 @@ def check_receivers(urls: Sequence[str], failing: Mapping[str, str]) -> Iterator
             found = f"cannot connect to {receiver.name} ({error.stage}): {error.reason}"
             do = f"check notify.urls, the network and https_proxy, then confirm with {test}"
             yield Finding("fail" if is_certain else "note", "notify", found, do)
-
-
-def _find_unreachable(receivers: Sequence[ReceiverSpec]) -> list[tuple[ReceiverSpec, RequestError]]:
-    """Connect to all receivers with a URL concurrently, and return those that failed."""
-    attempts = [(each, gevent.spawn(_connect, each)) for each in receivers if each.url]
-    return [(receiver, error) for receiver, attempt in attempts if (error := attempt.get()) is not None]
 
 
 def _connect(receiver: ReceiverSpec) -> RequestError | None:
