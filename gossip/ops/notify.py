@@ -5,8 +5,9 @@ import socket
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 
-import gevent
+from gevent.pool import Group
 
 from gossip.common.config.lint import find_setting_warnings
 from gossip.common.config.loader import PartialConfigError
@@ -52,11 +53,8 @@ def main(argv: Sequence[str], load_planned: PlannedLoader) -> int:
     print_warnings(find_setting_warnings(settings))
     name = escape_for_chat(settings.node.name or socket.gethostname())
     text = f"Test alert from gossipd on {name}. No action is needed."
-    requests = [
-        gevent.spawn(_send_test_alert, url, AlertMessage(text, {"event": "test"}))
-        for url in settings.notify.urls
-    ]
-    lines, delivered = zip(*(request.get() for request in requests), strict=True)
+    send = partial(_send_test_alert, message=AlertMessage(text, {"event": "test"}))
+    lines, delivered = zip(*Group().map(send, settings.notify.urls), strict=True)
     print_lines([*lines, *about_files])
     return 0 if all(delivered) else 1
 

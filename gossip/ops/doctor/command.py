@@ -18,9 +18,9 @@ from pathlib import Path
 from time import gmtime, strftime, time
 from typing import TYPE_CHECKING, NamedTuple
 
-import gevent
 import msgspec
 from gevent import socket
+from gevent.pool import Group
 
 from gossip.common.config.files import ConfigPaths
 from gossip.common.config.lint import find_setting_warnings
@@ -483,11 +483,8 @@ def _contact_peers(
             names |= dict.fromkeys(resolved, name)
     names.pop(own, None)
     ip = choose_source_ip(parse_listen_address(settings.node.listen)[0], own)
-    requests = [
-        gevent.spawn(_contact_peer, settings, own, ip, tls, peer, name) for peer, name in names.items()
-    ]
-    gevent.joinall(requests, raise_error=True)
-    return unresolved + [each.value for each in requests]
+    contact = partial(_contact_peer, settings, own, ip, tls)
+    return [*unresolved, *Group().map(lambda peer: contact(peer, names[peer]), names)]
 
 
 def _contact_peer(
