@@ -18,8 +18,8 @@ type ActionParams = Mapping[str, str]
 class DemoControls:
     """Applies the user's actions to the demo cluster.
 
-    After each action, `show` is called with the address of the affected node, or None. The first node cannot
-    be killed, because it runs the shell and the web UI.
+    After each action, `show`, which `DemoSite` sets, is called with the address of the affected node, or
+    None. The first node cannot be killed, because it runs the shell and the web UI.
     """
 
     def __init__(self, cluster: Sequence[DemoNode]) -> None:

@@ -3,16 +3,16 @@
 Every action over HTTP needs a bearer token, which only the URL printed by the demo contains.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from hmac import compare_digest
-from typing import Any, Protocol
 
 from gossip.common.presentation.phrases import escape_text
 from gossip.core.text import printable
 from gossip.features.http.pages import HttpResponse
 from gossip.features.web.event_feed import EventFeed
 from gossip.features.web.site import HEADERS, Environ, RequestRefused, WebSite, json_page, parse_query_string
+from gossip.lab.demo.controls import DemoControls
 from gossip.server.api import NodeApi, RunningNode
 from gossip.server.commands.arguments import resolve_node
 from gossip.server.commands.completion import Suggestion
@@ -32,26 +32,11 @@ _BUTTONS = (
 )
 
 
-class FaultControls(Protocol):
-    """The fault injection that a demo cluster offers.
-
-    `DemoSite` sets `show`. The demo calls it after a change, with the address of the affected node, if any.
-    """
-
-    show: Callable[[str | None], None]
-
-    def act(self, name: str, given: Mapping[str, str]) -> None:
-        """Perform an action with the `given` parameters. Raises ValueError with a line for the user."""
-
-    def props(self) -> Mapping[str, Any]:
-        """Return the JSON-compatible state that the pages need to draw their controls."""
-
-
 class DemoSite(WebSite):
     """A WebSite that also serves the demo's controls, and performs actions for clients that have `token`."""
 
     def __init__(
-        self, nodes: Sequence[RunningNode], stage: FaultControls, token: str, invitation: str = ""
+        self, nodes: Sequence[RunningNode], stage: DemoControls, token: str, invitation: str = ""
     ) -> None:
         super().__init__(nodes, invitation)
         self._controls = stage
@@ -109,7 +94,7 @@ _COMMANDS: Sequence[tuple[str, str, str, Mapping[str, str], str]] = (
 )
 
 
-def register_demo_commands(stage: FaultControls) -> None:
+def register_demo_commands(stage: DemoControls) -> None:
     """Add the shell commands kill, revive, cut, heal, fail and repair, which act on `stage`."""
     for usage, summary, action, parameters, confirmation in _COMMANDS:
         name, _, placeholder = usage.partition(" ")
@@ -121,7 +106,7 @@ def register_demo_commands(stage: FaultControls) -> None:
 
 
 def _run_command(
-    stage: FaultControls,
+    stage: DemoControls,
     action: str,
     parameters: Mapping[str, str],
     key: str,
@@ -143,7 +128,7 @@ def _run_command(
     return CommandResult((f"{subject} {confirmation.format(args[0])}",))
 
 
-def _resolve_demo_node(stage: FaultControls, console: NodeApi, text: str) -> str:
+def _resolve_demo_node(stage: DemoControls, console: NodeApi, text: str) -> str:
     """Resolve `text` as `resolve_node` does, but also find a host that the cluster has retired."""
     try:
         return str(resolve_node(console, text))
@@ -155,7 +140,7 @@ def _resolve_demo_node(stage: FaultControls, console: NodeApi, text: str) -> str
 
 
 def _complete_target(
-    stage: FaultControls, listed: str, console: NodeApi, before: Sequence[str]
+    stage: DemoControls, listed: str, console: NodeApi, before: Sequence[str]
 ) -> list[Suggestion]:
     """Complete a command's first argument with the demo's "nodes" or "racks", as `listed` says."""
     return [] if before else [Suggestion(each["name"], "") for each in stage.props()[listed]]
