@@ -131,19 +131,14 @@ def simulate_lesson(trust: TrustMode) -> bytes:
     lines: list[bytes] = []
     Recorder(world, lines.append)
     for after_s, name, state in CHANGES:
-        world.call_at(_WARM_UP_S + after_s, partial(_set_state, world, addresses[NAMES.index(name)], state))
+        origin = world.nodes[addresses[NAMES.index(name)]]
+        world.call_at(_WARM_UP_S + after_s, partial(world.handle, origin, origin.node.set_state, state))
     liar = world.nodes[addresses[NAMES.index(_LIAR)]]
     world.call_at(
         _WARM_UP_S + _LIES_FROM_S, lambda: world.apply_output(liar, liar.node.adversary.set_strategy("forge"))
     )
     world.run_until(_WARM_UP_S + _ENDS_S)
     return b"".join(lines)
-
-
-def _set_state(world: SimulatedWorld, address: Address, state: int) -> None:
-    """Make the simulated node at `address` announce a new state."""
-    sim_node = world.nodes[address]
-    world.apply_output(sim_node, sim_node.node.set_state(state, world.read_clock(sim_node)))
 
 
 def _build_settings(node: NodeSettings, trust: TrustMode) -> Settings:
