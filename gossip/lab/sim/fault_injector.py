@@ -1,6 +1,7 @@
 """Inject a scenario's faults into a running world, and end them."""
 
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 from typing import Any
@@ -29,40 +30,33 @@ from gossip.lab.sim.world import SimulatedWorld
 _LEAVING_S = 1.0  # how long a leaving node has to notify its peers
 
 
+@dataclass(eq=False)
 class FaultInjector:
     """Starts and ends a scenario's faults. Calls `on_node_started` for each new or restarted node."""
 
-    def __init__(
-        self,
-        world: SimulatedWorld,
-        roster: Roster,
-        scenario: Scenario,
-        rng: Random,
-        detection: DetectionMeter,
-        on_node_started: Callable[[Address], None],
-    ) -> None:
-        self._world = world
-        self._roster = roster
-        self._scenario = scenario
-        self._rng = rng
-        self._detection = detection
-        self._on_node_started = on_node_started
-        self._down: dict[Address, bool] = {}  # nodes that will restart, and whether from their snapshots
-        self._storms: list[Storm] = []
-        self._over = False  # whether the fault phase has ended
+    world: SimulatedWorld
+    roster: Roster
+    scenario: Scenario
+    rng: Random
+    detection: DetectionMeter
+    on_node_started: Callable[[Address], None]
+    # The nodes that will restart, and whether from their snapshots.
+    _down: dict[Address, bool] = field(default_factory=dict)
+    _storms: list[Storm] = field(default_factory=list)
+    _over: bool = False  # whether the fault phase has ended
 
     def schedule_faults(self) -> None:
         """Schedule all faults, counting their `at_round` from now."""
-        for fault in self._scenario.faults:
+        for fault in self.scenario.faults:
             self._schedule(fault.at_round, partial(self._inject, fault))
 
     def heal(self) -> None:
         """End the fault phase: heal the network, restart temporarily stopped nodes, reset clock offsets."""
         self._over = True
-        self._world.network.heal(self._world.now)
+        self.world.network.heal(self.world.now)
         for address in list(self._down):
             self._restart(address)
-        for sim_node in self._world.nodes.values():
+        for sim_node in self.world.nodes.values():
             sim_node.clock.offset_s = 0.0
 
     def _schedule(self, rounds: float, callback: Callable[[], None]) -> None:
@@ -72,11 +66,11 @@ class FaultInjector:
             if not self._over:
                 callback()
 
-        self._world.call_at(self._world.now + rounds * self._scenario.settings.gossip.interval_s, unless_over)
+        self.world.call_at(self.world.now + rounds * self.scenario.settings.gossip.interval_s, unless_over)
 
     def _inject(self, fault: Fault) -> None:
         """Start one fault now, and schedule its end if it has one."""
-        network = self._world.network
+        network = self.world.network
         match fault:
             case Stop():
                 for at, address in enumerate(self._choose_targets(fault)):
@@ -85,7 +79,7 @@ class FaultInjector:
                 for at in range(fault.count):
                     self._schedule(
                         at * fault.every_rounds,
-                        lambda: self._on_node_started(self._roster.add_newcomer().address),
+                        lambda: self.on_node_started(self.roster.add_newcomer().address),
                     )
             case Partition():
                 link_filter = isolate(frozenset(self._choose_targets(fault)), one_way=fault.one_way)
@@ -101,18 +95,18 @@ class FaultInjector:
                 self._degrade_links(network.bytes_per_s, fault.bytes_per_s, fault)
             case Freeze():
                 for address in self._choose_targets(fault):
-                    self._world.freeze(address, fault.for_s)
+                    self.world.freeze(address, fault.for_s)
             case ClockJump():
                 for address in self._choose_targets(fault):
-                    self._world.nodes[address].clock.offset_s += fault.jump_s
+                    self.world.nodes[address].clock.offset_s += fault.jump_s
 
     def _choose_targets(self, fault: TargetedFault) -> list[Address]:
         """Choose the nodes that a fault affects, from the initial nodes only."""
         if fault.rack:
-            return self._roster.list_rack(fault.rack)
-        everyone = self._roster.addresses
+            return self.roster.list_rack(fault.rack)
+        everyone = self.roster.addresses
         count = fault.count or round(fault.share * len(everyone))
-        return self._rng.sample(everyone, min(count, len(everyone)))
+        return self.rng.sample(everyone, min(count, len(everyone)))
 
     def _degrade_links(self, limits: dict[Address, Any], limit: float, fault: Slow | Clog) -> None:
         """Set `limits[address] = limit` for each target of the fault, while the fault lasts."""
@@ -127,21 +121,21 @@ class FaultInjector:
 
     def _stop(self, address: Address, fault: Stop) -> None:
         """Stop a live node. For a graceful leave, give it a moment to announce that first."""
-        sim_node = self._world.nodes[address]
+        sim_node = self.world.nodes[address]
         if not sim_node.alive:
             return
         if fault.how == "leave":
-            self._detection.track_death(address)
-            self._world.handle(sim_node, sim_node.node.handle_stop)
+            self.detection.track_death(address)
+            self.world.handle(sim_node, sim_node.node.handle_stop)
             sim_node.timers.clear()
             generation = sim_node.generation
-            self._world.call_at(self._world.now + _LEAVING_S, lambda: self._kill(address, fault, generation))
+            self.world.call_at(self.world.now + _LEAVING_S, lambda: self._kill(address, fault, generation))
         else:
             self._kill(address, fault, sim_node.generation)
 
     def _kill(self, address: Address, fault: Stop, generation: int) -> None:
         """Kill a node unless it has stopped since `generation`, and schedule its restart if any."""
-        world = self._world
+        world = self.world
         sim_node = world.nodes[address]
         if sim_node.generation != generation:
             return
@@ -149,7 +143,7 @@ class FaultInjector:
             sim_node.snapshot = sim_node.node.snapshot(world.read_clock(sim_node))
         world.kill(address, silent=fault.how == "silent")
         if fault.how != "leave":
-            self._detection.track_death(address)
+            self.detection.track_death(address)
         if fault.for_rounds:
             self._down[address] = fault.keep
             if self._over:
@@ -161,13 +155,13 @@ class FaultInjector:
         """Restart a node if it is still waiting for its restart."""
         keep = self._down.pop(address, None)
         if keep is not None:
-            self._world.restart(address, keep_snapshot=keep)
-            self._on_node_started(address)
+            self.world.restart(address, keep_snapshot=keep)
+            self.on_node_started(address)
 
     def _end_partition(self, link_filter: LinkFilter) -> None:
         """Remove a partition's filter, and record when the network healed."""
-        self._world.network.filters.remove(link_filter)
-        self._world.network.healed_at = self._world.now
+        self.world.network.filters.remove(link_filter)
+        self.world.network.healed_at = self.world.now
 
     def _end_storm(self, fault: Storm) -> None:
         self._storms.remove(fault)
@@ -175,11 +169,11 @@ class FaultInjector:
 
     def _apply_storms(self) -> None:
         """Set the links to their usual losses plus those of every storm."""
-        links = self._scenario.links
+        links = self.scenario.links
         for storm in self._storms:
             links = replace(
                 links,
                 loss=1 - (1 - links.loss) * (1 - storm.loss),
                 truncated=1 - (1 - links.truncated) * (1 - storm.truncated),
             )
-        self._world.network.links = links
+        self.world.network.links = links

@@ -7,7 +7,7 @@ from functools import partial
 from itertools import count
 from math import inf
 from random import Random
-from typing import Protocol, TypeVarTuple
+from typing import Protocol
 
 from gossip.core.dissemination.heartbeats import SilenceRule, derive_silence_rule
 from gossip.core.effects import Instant, Output, SendLeave
@@ -18,7 +18,6 @@ from gossip.lab.sim.node import SimNode
 
 _WATCH_S = 2.0  # how often to check whether the tickers are still needed
 _MAX_RETRANSMISSION_S = 120.0
-_Args = TypeVarTuple("_Args")
 
 
 class World(Protocol):
@@ -41,8 +40,8 @@ class World(Protocol):
 
     def find_node(self, address: Address) -> SimNode | None: ...
 
-    def handle(
-        self, sim_node: SimNode, handler: Callable[[*_Args, Instant], Output], *args: *_Args
+    def handle[*Args](
+        self, sim_node: SimNode, handler: Callable[[*Args, Instant], Output], *args: *Args
     ) -> None: ...
 
 

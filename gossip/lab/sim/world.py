@@ -9,7 +9,6 @@ from collections import Counter
 from collections.abc import Callable, Container, Sequence
 from functools import lru_cache, partial
 from random import Random
-from typing import TypeVarTuple
 
 from gossip.core import effects as fx
 from gossip.core.adversarial_node import AdversarialNode
@@ -29,7 +28,6 @@ from gossip.lab.sim.streams import SimulatedStreams
 from gossip.server.net.signatures import Ed25519
 
 _SAVE_EVERY_S = 1.0  # as the daemon's snapshot writer does
-_Args = TypeVarTuple("_Args")
 type EventObserver = Callable[[SimNode, Event, float], None]
 type NodeCallback = Callable[[SimNode], object]
 
@@ -256,7 +254,9 @@ class SimulatedWorld(Scheduler):
 
     # Applying effects.
 
-    def handle(self, sim_node: SimNode, handler: Callable[[*_Args, Instant], Output], *args: *_Args) -> None:
+    def handle[*Args](
+        self, sim_node: SimNode, handler: Callable[[*Args, Instant], Output], *args: *Args
+    ) -> None:
         """Call a handler of a node's core with `args` and the node's time, and apply its output."""
         self.apply_output(sim_node, handler(*args, self.read_clock(sim_node)))
 
