@@ -55,8 +55,6 @@ class SimNode(Endpoint):
     def build_reply(self, client_ip: str, request: bytes, now: Instant) -> bytes | Iterator[ReplyStep] | None:
         """Return the core's reply, passed through `reply_filter` if it comes in one piece."""
         answer = self.node.reply_to(client_ip, request, now)
-        return (
-            answer
-            if self.reply_filter is None or not isinstance(answer, bytes)
-            else self.reply_filter(answer)
-        )
+        if self.reply_filter is not None and isinstance(answer, bytes):
+            return self.reply_filter(answer)
+        return answer

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import batched
+from itertools import batched, zip_longest
 from typing import Any
 
 from msgspec import Struct
@@ -99,9 +99,7 @@ class RunSummary(Struct, frozen=True):
     def median_arrivals(self) -> list[float]:
         """The median time until a change reached its first node, its second node, and so on."""
         changes = [times for run in self.runs for times in run.arrivals]
-        most = max(map(len, changes), default=0)
-        ranked = ([times[at] if at < len(times) else math.inf for times in changes] for at in range(most))
-        medians = (quantile(sorted(times), 0.5) for times in ranked)
+        medians = (quantile(sorted(times), 0.5) for times in zip_longest(*changes, fillvalue=math.inf))
         return [each for each in medians if each < math.inf]
 
     @property
@@ -182,14 +180,12 @@ _WIDTHS = (26, 10, 10, 10, 10, 9)  # of the table of times
 def format_summary(summary: RunSummary, scenario: Scenario) -> list[str]:
     """Return the lines of the report that `sim` prints."""
     total = summary.total
-    missed = summary.total("missed")
-    outside = summary.total("outside")
     lines = [*([scenario.story] if scenario.story else []), _format_scenario(summary, scenario), ""]
     lines += [*_format_times(summary), ""]
     if unknown := total("unknown"):
         changes = unknown + sum(len(run.news) for run in summary.runs)
         lines.append(f"{'updates lost':26}{unknown} of {changes}")
-    if missed:
+    if missed := total("missed"):
         lines.append(f"{'deaths not noticed':26}{missed} times, by live nodes")
     lines += [
         f"{'poisoned':26}{_format_poisoning(summary.poisoned)}",
@@ -204,7 +200,7 @@ def format_summary(summary: RunSummary, scenario: Scenario) -> list[str]:
     size = f"{read:,.0f} bytes" if read < 10_000 else f"{read / 1000:,.0f} kB"
     pulls = summary.per_node_round("connections")
     lines.append(f"{'per node per round':26}{pulls:.2f} pulls, {size} read (while faults last)")
-    if outside:
+    if outside := total("outside"):
         lines.append(f"{'pulls outside':26}{outside:,}, {total('victim'):,} of them to {scenario.victim}")
     return [*lines, "", *_format_verdict(summary)]
 
