@@ -137,13 +137,9 @@ def compare_versions(
             on_round_done(number + 1)
     comparisons = {}
     for name in _METRIC_LABELS:
-        pairs = [
-            (baseline[name], current[name])
-            for baseline, current in rounds
-            if baseline[name] and current[name]
-        ]
-        if pairs:
-            comparisons[name] = MetricComparison(*zip(*pairs, strict=True))
+        pairs = [(baseline[name], current[name]) for baseline, current in rounds]
+        if measured := [pair for pair in pairs if all(pair)]:
+            comparisons[name] = MetricComparison(*zip(*measured, strict=True))
     return comparisons, failures, collect_notes(against, summaries), error
 
 

@@ -59,7 +59,6 @@ class Expectation(NamedTuple):
     def measured_value(self, summary: LoadSummary) -> float | None:
         """Return the measured value in the limit's unit, or None if there is no measurement."""
         latency = summary.latency_us
-        us = summary.cpu_us_per_pull
         if self.metric == "rate":
             return summary.pulls_per_s
         if self.metric == "failed":
@@ -67,15 +66,14 @@ class Expectation(NamedTuple):
                 return float(summary.failed)
             attempts = latency.count + summary.failed
             return 100 * summary.failed / attempts if attempts else None
-        if self.metric != "cpu":
-            if not latency.count:
-                return None
-            aggregates = {"max": latency.max, "mean": latency.mean}
-            us = (
-                aggregates[self.metric]
-                if self.metric in aggregates
-                else latency.quantile(float(self.metric[1:]) / 100)
-            )
+        if self.metric == "cpu":
+            us = summary.cpu_us_per_pull
+        elif not latency.count:
+            return None
+        elif self.metric in ("max", "mean"):
+            us = getattr(latency, self.metric)
+        else:
+            us = latency.quantile(float(self.metric[1:]) / 100)
         return None if us is None else us / 1000 / MS_PER_UNIT[self.unit]
 
     def estimate(self, summary: LoadSummary) -> Estimate | None:

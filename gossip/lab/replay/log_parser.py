@@ -141,11 +141,7 @@ def _parse_wrapped(line: bytes, depth: int) -> LogEvent | str:
             inner = msgspec.json.encode(value) if isinstance(value, dict) else value
             if isinstance(inner, str):
                 inner = inner.strip().encode("utf-8", "replace")
-            if (
-                isinstance(inner, bytes)
-                and inner
-                and not isinstance(found := _parse_line(inner, depth + 1), str)
-            ):
+            if isinstance(inner, bytes) and isinstance(found := _parse_line(inner, depth + 1), LogEvent):
                 return found
     return FOREIGN
 
