@@ -149,11 +149,8 @@ def _forwarded_options(parser: CommandLineParser, args: argparse.Namespace) -> l
     options: list[str] = []
     for action in parser.actions:
         given = getattr(args, action.dest, None)
-        if (
-            action.option_strings
-            and action.dest not in _LOCAL_OPTIONS
-            and given not in (None, action.default)
-        ):
+        is_remote_option = action.option_strings and action.dest not in _LOCAL_OPTIONS
+        if is_remote_option and given not in (None, action.default):
             (option,) = action.option_strings
             values = given if isinstance(given, list) else [given]
             options += [option if value is True else f"{option}={value}" for value in values]

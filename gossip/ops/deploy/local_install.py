@@ -349,9 +349,8 @@ def _system_python(target: InstallTarget) -> Path:
                 return python
         elif target.exists(str(python)):
             return python
-    detail = (
-        f"the service cannot use the Python in {sys.base_prefix}"
-        if target.is_live_system
-        else f"not found in {target.root}"
-    )
+    if target.is_live_system:
+        detail = f"the service cannot use the Python in {sys.base_prefix}"
+    else:
+        detail = f"not found in {target.root}"
     raise DeployError(f"expected {name} in {' or '.join(_SYSTEM_BIN_DIRS)}; {detail}")

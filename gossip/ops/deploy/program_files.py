@@ -127,11 +127,10 @@ def _build_archive_once(suffix: str, libc: str, directory: Path) -> Path | str:
     """Build the archive in a new directory. Return its path or an error message, so that both are cached."""
     directory.mkdir()
     try:
-        packages = (
-            dependency_files()
-            if suffix == EXTENSION_SUFFIXES[0]
-            else _download_dependencies(suffix, libc, directory)
-        )
+        if suffix == EXTENSION_SUFFIXES[0]:
+            packages = dependency_files()
+        else:
+            packages = _download_dependencies(suffix, libc, directory)
     except DeployError as error:
         return str(error)
     version_file = directory / VERSION_FILE

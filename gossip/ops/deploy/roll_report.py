@@ -125,11 +125,9 @@ def format_left_out(
 
     def choose_selector(member: TemplateMember) -> str:
         is_plain = re.fullmatch(r"\w[\w.-]*", member.name)
-        return (
-            member.name
-            if is_plain and len(select_members(now.values(), Selector((member.name,)))) == 1
-            else member.id
-        )
+        if is_plain and len(select_members(now.values(), Selector((member.name,)))) == 1:
+            return member.name
+        return member.id
 
     names = join_with_and([member.name for member in late])
     verb, pronoun = ("was", "it") if len(late) == 1 else ("were", "them")

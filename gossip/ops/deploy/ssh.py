@@ -343,11 +343,9 @@ class BootstrapSession(SshSession):
                 self.facts = msgspec.json.decode(line.removeprefix(REPLY_PREFIX), type=HostFacts)
                 return True
         problem = self._exit_error()
-        if (
-            self._ssh.returncode == _SSH_ERROR_STATUS
-            and self._longest_prompt_s > _HUMAN_DELAY_S
-            and "denied" not in str(self._transcript)
-        ):
+        has_ssh_failed = self._ssh.returncode == _SSH_ERROR_STATUS
+        was_typed = self._longest_prompt_s > _HUMAN_DELAY_S
+        if has_ssh_failed and was_typed and "denied" not in str(self._transcript):
             return False
         raise problem
 

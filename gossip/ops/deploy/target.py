@@ -48,11 +48,9 @@ class InstallTarget:
         them.
         """
         path = self.locate(resource.path)
-        return (
-            path.resolve()
-            if self.is_live_system and (resource.kind == "directory" or resource.reader)
-            else path
-        )
+        if self.is_live_system and (resource.kind == "directory" or resource.reader):
+            return path.resolve()
+        return path
 
     def read_file(self, path: str) -> str | None:
         """Return the text of a file, or None if it does not exist. Raises DeployError on other OS errors."""
@@ -87,12 +85,10 @@ class InstallTarget:
             return resource.kind == "link" and path.is_symlink() and os.readlink(path) == resource.content
         if resource.kind == "program":
             return self.read_file(f"{resource.path}/{VERSION_FILE}") == resource.content
-        if (resource.kind == "directory") is not stat.S_ISDIR(found.st_mode) or resource.mode not in (
-            None,
-            mode,
-        ):
+        is_directory = resource.kind == "directory"
+        if is_directory != stat.S_ISDIR(found.st_mode) or resource.mode not in (None, mode):
             return False
-        is_same = resource.kind == "directory" or self.read_file(resource.path) == resource.content
+        is_same = is_directory or self.read_file(resource.path) == resource.content
         return is_same and self._is_owned(resource, found) and self._is_readable(resource, found)
 
     def _walk_owned(self, resource: Resource) -> Iterator[tuple[Path, os.stat_result]]:

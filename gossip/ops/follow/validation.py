@@ -84,9 +84,8 @@ class Validator:
         except ExecError as problem:
             outcome = "was not created" if previous is None else "keeps its previous content"
             if previous is None and problem.has_exited and not _names_only_output(self._output, self._words):
-                outcome = (
-                    _STAYS if self._keep_if_not_at_fault(data, permissions, when_unsure=False) else outcome
-                )
+                if self._keep_if_not_at_fault(data, permissions, when_unsure=False):
+                    outcome = _STAYS
             elif previous is not None and self.is_unproven:
                 outcome = self._review_unproven(previous, data, problem)
             error = RejectedError(
