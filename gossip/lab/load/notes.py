@@ -73,6 +73,9 @@ def _about_node(summary: LoadSummary) -> _Candidates:
         f"with --rate {max(1, summary.pulls_per_s / 2):.0f} they do."
     )
     is_hidden = summary.options.rate is None and summary.total.pulls
+    shed_remedy = "Use fewer --clients, or find its limit with --ramp."
+    if summary.options.is_ramp:
+        shed_remedy = "Use a lower rate."
     return {
         "node_exited": (summary.has_node_exited, "The node's process exited during the test."),
         "node_stalled": (
@@ -92,12 +95,7 @@ def _about_node(summary: LoadSummary) -> _Candidates:
         ),
         "shed": (
             shed,
-            f"The node was overloaded, and shed {shed:,} TLS handshakes. "
-            + (
-                "Use a lower rate."
-                if summary.options.is_ramp
-                else "Use fewer --clients, or find its limit with --ramp."
-            ),
+            f"The node was overloaded, and shed {shed:,} TLS handshakes. {shed_remedy}",
         ),
         "hello_wait": (
             summary.includes_hello_wait,

@@ -168,15 +168,12 @@ def format_summary(summary: LoadSummary) -> list[str]:
     """Return the text report. Verdicts and warnings come first, because they qualify the numbers."""
     report = summary_to_json(summary)
     total = summary.total
-    loop = (
-        "closed loop"
-        if report["rate"] is None
-        else f"open loop, {format_significant(report['rate'], 6)} pulls/s due"
-    )
+    loop = "closed loop"
+    if report["rate"] is not None:
+        loop = f"open loop, {format_significant(report['rate'], 6)} pulls/s due"
     used, waited = summary.generator_shares
-    several = (
-        f"{len(summary.worker_tallies)} processes; the busiest: " if len(summary.worker_tallies) > 1 else ""
-    )
+    processes = len(summary.worker_tallies)
+    several = f"{processes} processes; the busiest: " if processes > 1 else ""
     by_kind = report["latency_ms_by_kind"] if len(total.latency_us) > 1 else {}
     outcomes = summary.outcomes
     failure = (

@@ -461,9 +461,8 @@ class LoadSummary:
         if not (self.baseline.waits_for_hello and "honest" in self.options.mix):
             return False
         latency = self.total.latency_us.get("honest")
-        return latency is None or 2 * latency.quantile(0.0) / 1_000_000 > (
-            self.baseline.pull_s or STALL_MIN_S
-        )
+        idle_pull_s = self.baseline.pull_s or STALL_MIN_S
+        return latency is None or 2 * latency.quantile(0.0) / 1_000_000 > idle_pull_s
 
     @property
     def _usual_silence_s(self) -> float:

@@ -168,10 +168,8 @@ class DetectionMeter:
         network = self._world.network
         # A pull that fails now may have begun while the member was still down or cut off.
         timeout_s = sim_node.settings.pull.pull_timeout_s
-        if (
-            target.frozen_for_s >= sim_node.settings.suspicion.silent_s
-            and at - timeout_s < target.frozen_until
-        ):
+        is_long_freeze = target.frozen_for_s >= sim_node.settings.suspicion.silent_s
+        if is_long_freeze and at - timeout_s < target.frozen_until:
             return  # a node frozen for that long cannot be told from a dead one
         since = max(target.up_since, network.healed_at)
         slow_s = sum(network.extra_s.get(each.address, 0.0) for each in (target, sim_node))

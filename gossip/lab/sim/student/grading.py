@@ -155,11 +155,8 @@ class Grader:
             self.lies += len(entries)
             others = len(entries) - 1
             more = f", with {others} more {'lie' if others == 1 else 'lies'}" if others else ""
-            self.remarks.append(
-                self.make_remark(
-                    f"{self._describe_false_entry(entries[0])}; {self._describe_source(source)}{more}"
-                )
-            )
+            text = f"{self._describe_false_entry(entries[0])}; {self._describe_source(source)}{more}"
+            self.remarks.append(self.make_remark(text))
         nodes = self._world.nodes
         liars = self._truth.liars
         self.lost += sum(each in nodes and nodes[each].alive and each not in liars for each in report.removed)
