@@ -45,7 +45,7 @@ def main(argv: Sequence[str]) -> int:
             raise ConfigError(f"--attack {format_value(name)}: expected {format_choices(STRATEGIES)}")
     attacks = [name for name in STRATEGIES if not names or name in names]
     if args.worst is not None and not (
-        os.path.isfile(args.worst) and _ATTACK_ROW.search(args.worst.read_text("utf-8"))
+        os.path.isfile(args.worst) and has_attack_table(args.worst.read_text("utf-8"))
     ):
         raise ConfigError(
             f"--worst {format_value(str(args.worst))}: expected a file with a table of the attacks"
@@ -297,6 +297,11 @@ def format_scorecard(cells: Sequence[Cell]) -> list[str]:
 # An attack's row in a Markdown table. The last column holds the worst result.
 _ATTACK_ROW = re.compile(r"^(\| `(\w+)` \|.*\|) [^|\n]* \|$", re.MULTILINE)
 _SIGNIFICANT_RATIO = 1.1  # smaller ratios are noise
+
+
+def has_attack_table(page: str) -> bool:
+    """Return whether a Markdown page has a table that `fill_in_worst_results` can update."""
+    return _ATTACK_ROW.search(page) is not None
 
 
 def fill_in_worst_results(page: str, cells: Sequence[Cell]) -> str:
