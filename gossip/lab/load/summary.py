@@ -59,7 +59,6 @@ class Expectation(NamedTuple):
     def measured_value(self, summary: LoadSummary) -> float | None:
         """Return the measured value in the limit's unit, or None if there is no measurement."""
         latency = summary.latency_us
-        us = summary.cpu_us_per_pull
         if self.metric == "rate":
             return summary.pulls_per_s
         if self.metric == "failed":
@@ -67,15 +66,14 @@ class Expectation(NamedTuple):
                 return float(summary.failed)
             attempts = latency.count + summary.failed
             return 100 * summary.failed / attempts if attempts else None
-        if self.metric != "cpu":
-            if not latency.count:
-                return None
-            aggregates = {"max": latency.max, "mean": latency.mean}
-            us = (
-                aggregates[self.metric]
-                if self.metric in aggregates
-                else latency.quantile(float(self.metric[1:]) / 100)
-            )
+        if self.metric == "cpu":
+            us = summary.cpu_us_per_pull
+        elif not latency.count:
+            return None
+        elif self.metric in ("max", "mean"):
+            us = getattr(latency, self.metric)
+        else:
+            us = latency.quantile(float(self.metric[1:]) / 100)
         return None if us is None else us / 1000 / MS_PER_UNIT[self.unit]
 
     def estimate(self, summary: LoadSummary) -> Estimate | None:
@@ -463,9 +461,8 @@ class LoadSummary:
         if not (self.baseline.waits_for_hello and "honest" in self.options.mix):
             return False
         latency = self.total.latency_us.get("honest")
-        return latency is None or 2 * latency.quantile(0.0) / 1_000_000 > (
-            self.baseline.pull_s or STALL_MIN_S
-        )
+        idle_pull_s = self.baseline.pull_s or STALL_MIN_S
+        return latency is None or 2 * latency.quantile(0.0) / 1_000_000 > idle_pull_s
 
     @property
     def _usual_silence_s(self) -> float:

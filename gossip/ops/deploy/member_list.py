@@ -19,13 +19,12 @@ from gossip.common.control.waiting import why_waiting
 from gossip.common.usage.arguments import CommandLineParser
 from gossip.common.util.terminal import print_error, print_note
 from gossip.core.text import printable
-from gossip.ops.call import NODE_ARGUMENT_HELP
+from gossip.ops.call import EXIT_NO_NODE, EXIT_USAGE, NODE_ARGUMENT_HELP
 from gossip.ops.deploy import DeployError
 from gossip.ops.deploy.bootstrap import REPLY_TIMEOUT_S
 from gossip.ops.deploy.fleet import Fleet
+from gossip.ops.deploy.ssh import BootstrapSession
 
-USAGE: Final = 2
-NO_NODE: Final = 3
 _JOIN_WAIT_S: Final = 5.0  # a node that can reach its seeds joins faster
 _POLL_INTERVAL_S: Final = 0.25
 
@@ -39,7 +38,7 @@ def add_node_arguments(parser: CommandLineParser) -> None:
 def report_fetch_error(error: SocketError | DeployError) -> int:
     """Print an error of `fetch_cluster_view`, and return the exit status for it."""
     print_error(error)
-    return USAGE if isinstance(error, AmbiguousNodeError) else NO_NODE
+    return EXIT_USAGE if isinstance(error, AmbiguousNodeError) else EXIT_NO_NODE
 
 
 def is_listed_node(view: ClusterView, own_row: MemberRow) -> bool:
@@ -93,22 +92,19 @@ def fetch_cluster_view(at: str, selector: str | None, fleet: Fleet) -> ClusterVi
     if not at and (sock := connect_local_node(selector, may_change=False)):
         with closing(ControlClient(sock, REPLY_TIMEOUT_S)) as node:
             return wait_for_complete_view(partial(node.request, do="look"), fleet.stopped)
-    views: list[ClusterView] = []
     name = at or "this host"
 
-    def fetch(destination: str) -> None:
+    def look(remote: BootstrapSession) -> dict[str, Any]:
+        reply = remote.request(node="", request={"do": "look"})
+        if "picture" not in reply:
+            raise DeployError(f"{name}: {reply['problem']}")
+        return reply
+
+    def fetch(destination: str) -> ClusterView:
         with closing(fleet.connect(name, destination)) as remote:
+            return wait_for_complete_view(partial(look, remote), fleet.stopped)
 
-            def fetch() -> dict[str, Any]:
-                reply = remote.request(node="", request={"do": "look"})
-                if "picture" not in reply:
-                    raise DeployError(f"{name}: {reply['problem']}")
-                return reply
-
-            views.append(wait_for_complete_view(fetch, fleet.stopped))
-
-    fleet.run_parallel(fetch, [at])
-    return views[0]
+    return fleet.run_parallel(fetch, [at])[0]
 
 
 def wait_for_complete_view(fetch: Callable[[], Mapping[str, Any]], stopped: Event) -> ClusterView:
