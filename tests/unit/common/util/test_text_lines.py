@@ -61,7 +61,9 @@ def test_the_suffix_chooses_the_decompression(name: str, tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize(
-    "data", [gzip.compress(b"a\n", mtime=0), "a\n".encode("utf-16"), "ab\n".encode("utf-16-be")]
+    "data",
+    [gzip.compress(b"a\n", mtime=0), "a\n".encode("utf-16"), "ab\n".encode("utf-16-be")],
+    ids=["gzip", "utf-16", "utf-16-be"],  # gzip's header differs between versions of Python
 )
 def test_an_archive_without_its_suffix_or_utf16_is_refused(data: bytes, tmp_path: Path) -> None:
     (tmp_path / "log").write_bytes(data)
