@@ -55,10 +55,11 @@ _BECOME_ROOT: Final = f"""
 """
 # Finds `python3` or else the newest `python3.N`, which prints "$2" and then executes "$3" bytes of its input.
 # A host that has not been upgraded may lack Python 3.14. The scripts then run on 3.11, so that `roll` works.
+# The manual puts Python into /usr/local/bin, which the sudo of some systems removes from the PATH.
 _START_SCRIPT: Final = """
     versioned=$(IFS=:; for d in $PATH; do for p in "$d"/python3.[1-9][0-9]; do
         [ -x "$p" ] && echo "${p##*/}";
-    done; done | sort -ru 2>/dev/null);
+    done; done | sort -ru 2>/dev/null; ls -r /usr/local/bin/python3.[1-9][0-9] 2>/dev/null);
     for minor in 14 11; do for p in python3 $versioned ${4:+"$4"} ""; do
         "$p" -I -c "import ssl, sys, tarfile, tomllib; sys.exit(sys.version_info < (3, $minor))"
             </dev/null >/dev/null 2>&1 && break 2;

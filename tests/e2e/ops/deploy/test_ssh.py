@@ -16,7 +16,7 @@ from unittest.mock import Mock
 import pytest
 
 from gossip.cli.main import main
-from gossip.ops.deploy import DeployError, bootstrap, install_command
+from gossip.ops.deploy import DeployError, bootstrap, install_command, ssh
 from gossip.ops.deploy.fleet import WORKERS_MAX, Fleet, ProgressBoard
 from gossip.ops.deploy.host_list import HostSpec, parse_host_list
 from gossip.ops.deploy.install_command import RemoteInstaller
@@ -118,6 +118,20 @@ def test_the_newest_python_is_found_if_python3_is_too_old(
     python = f'echo "${{0##*/}}" >{tmp_path}/used; exec {sys.executable} "$@"'
     programs = {"id": "echo 0", "python3": "exit 1", "python3.41": python, "python3.42": python}
     assert connect_to_host("sh", **programs).handshake()
+    assert (tmp_path / "used").read_text() == "python3.42\n"
+
+
+def test_python_is_found_where_the_manual_puts_it_although_the_path_lacks_that(
+    tmp_path, monkeypatch, connect_to_host
+):
+    script = ssh._START_SCRIPT.replace("/usr/local/bin", f"{tmp_path}/there/local")
+    monkeypatch.setattr(ssh, "_START_SCRIPT", script)
+    (tmp_path / "there").mkdir()
+    python = f'echo "${{0##*/}}" >{tmp_path}/used; exec {sys.executable} "$@"'
+    programs = {"id": "echo 0", "python3": "exit 1", "local/python3.41": python, "local/python3.42": python}
+    for name in ("sh", "ls", "sort"):
+        programs[name] = f'exec {shutil.which(name)} "$@"'
+    assert connect_to_host("/bin/sh", path="/nowhere", **programs).handshake()
     assert (tmp_path / "used").read_text() == "python3.42\n"
 
 
