@@ -130,6 +130,16 @@ def test_a_drain_ends_with_a_program_that_a_namesake_has_replaced(tmp_path, has_
         assert again.members()[0].drained == (None if is_replaced else "")
 
 
+def test_a_program_with_a_fixed_port_keeps_its_drain_beside_a_namesake(node):
+    with ExitStack() as later, running(node) as drained:
+        drained.program = ProgramState.RUNNING
+        run_command(drained, "drain")
+        later.enter_context(run_program(node.name, str(drained.address)))
+        wait_until(lambda: len(drained.members()) == 2)
+    with running(node) as again:
+        assert again.members()[0].drained == ""
+
+
 def test_undrain_removes_the_drain_of_a_namesake_only_once_that_has_ended() -> None:
     with ExitStack() as later:
         with run_program("w") as old:
