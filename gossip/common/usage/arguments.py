@@ -130,25 +130,13 @@ class _StoreLast(argparse.Action):
         setattr(namespace, self.dest, values)
 
 
-class _RecordingGroup:
-    """Wraps a group of arguments, and appends each argument that is added to `actions`."""
-
-    def __init__(self, group: Any, actions: list[argparse.Action]) -> None:
-        self._group = group
-        self._recorded = actions
-
-    def add_argument(self, *args: Any, **kwargs: Any) -> argparse.Action:
-        self._recorded.append(self._group.add_argument(*args, **kwargs))
-        return self._recorded[-1]
-
-
 class CommandLineParser(argparse.ArgumentParser):
     """An ArgumentParser whose errors are one line without the usage, and exit with status 2.
 
     Help texts may name the program, files and manual pages as they are in a clone; `adapt_references`
     rewrites them for this installation. `type=float` arguments also accept durations. `actions` lists the
-    arguments in the order in which they were added; argparse keeps its own list private. `warn` receives the
-    warnings about the arguments, which are otherwise printed at once.
+    arguments in the order in which they were added, except to a group; argparse keeps its own list private.
+    `warn` receives the warnings about the arguments, which are otherwise printed at once.
     """
 
     def __init__(self, *args: Any, warn: Callable[[str], None] | None = None, **kwargs: Any) -> None:
@@ -167,9 +155,6 @@ class CommandLineParser(argparse.ArgumentParser):
     def add_argument(self, *args: Any, **kwargs: Any) -> argparse.Action:
         self.actions.append(super().add_argument(*args, **kwargs))
         return self.actions[-1]
-
-    def add_mutually_exclusive_group(self, **kwargs: Any) -> Any:
-        return _RecordingGroup(super().add_mutually_exclusive_group(**kwargs), self.actions)
 
     def format_help(self) -> str:
         return adapt_references(super().format_help())

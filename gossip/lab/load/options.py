@@ -114,11 +114,8 @@ def _build_parser() -> argparse.ArgumentParser:
     defaults = f"default {_DEFAULT_CLIENTS}, or {_DEFAULT_TLS_CLIENTS} in a closed loop with TLS"
     clients = f"number of concurrent clients; with --rate, the maximum ({defaults})"
     add("--clients", type=bounded_int(1, 1_000_000), metavar="N", help=clients)
-    length = parser.add_mutually_exclusive_group()
-    length.add_argument(
-        "--pulls", type=many, metavar="N", help=f"stop after N pulls (default {_DEFAULT_PULLS})"
-    )
-    length.add_argument("--duration-s", type=positive_seconds, metavar="S", help="stop after S seconds")
+    add("--pulls", type=many, metavar="N", help=f"stop after N pulls (default {_DEFAULT_PULLS})")
+    add("--duration-s", type=positive_seconds, metavar="S", help="stop after S seconds")
     add(
         "--rate",
         type=positive_number,
@@ -163,6 +160,8 @@ def _build_options(args: argparse.Namespace) -> LoadOptions:
     """Build LoadOptions from parsed arguments. Raise ValueError or ConfigError if they are invalid."""
     if not 0 <= args.warmup_s < float("inf"):
         raise ValueError(f"--warmup-s: expected a number from 0 up, found {args.warmup_s}")
+    if args.pulls and args.duration_s:
+        raise ValueError("argument --duration-s: not allowed with argument --pulls")
     pulls = args.pulls if args.pulls is not None or args.duration_s is not None else _DEFAULT_PULLS
     mix = parse_mix(args.mix)
     target = _validate_target(args)
