@@ -206,20 +206,6 @@ class DnsSettings(Struct, frozen=True):
     ttl_s: Annotated[int, Range(0, 86_400)] = 0
 
 
-class ServiceSettings(Struct, frozen=True):
-    """[services.NAME]: one named service. The attributes are the table's keys.
-
-    `fail_open` is None to follow `health.fail_open`.
-    """
-
-    tags: Mapping[str, str] = field(default_factory=dict)
-    port_tag: tuple[str, ...] = ()
-    fail_open: FailOpen | None = None
-    certified: bool = False
-    consul_tags: tuple[str, ...] = ()
-    fallback_check: str = ""
-
-
 class HealthSettings(Struct, frozen=True):
     """[health]: how the health checks in [checks] are run and applied."""
 
@@ -313,7 +299,7 @@ class Settings(Struct, frozen=True):
     control: ControlSettings = field(default_factory=ControlSettings)
     http: HttpSettings = field(default_factory=HttpSettings)
     dns: DnsSettings = field(default_factory=DnsSettings)
-    services: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)  # keys of `ServiceSettings`
+    services: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)  # keys of `SERVICE_KEYS`
     checks: CheckDefinitions = field(default_factory=dict)
     health: HealthSettings = field(default_factory=HealthSettings)
     hooks: HookSettings = field(default_factory=HookSettings)

@@ -768,7 +768,7 @@ def _check_port_tag(text: str) -> None:
     _check_tag_name(text)
 
 
-SERVICE_KEYS: Final[Mapping[str, SettingType]] = {  # of a [services.NAME] table, as in `ServiceSettings`
+SERVICE_KEYS: Final[Mapping[str, SettingType]] = {  # of a [services.NAME] table
     "tags": SettingType(
         "tags",
         Mapping[str, str],

@@ -4,9 +4,7 @@ import pytest
 
 from gossip.common.config.checks import parse_fallback_check
 from gossip.common.config.loader import load_settings
-from gossip.common.config.setting_types import SERVICE_KEYS
 from gossip.core.redaction import format_setting
-from gossip.core.settings import ServiceSettings
 from gossip.core.wire.address import Address
 from gossip.server.requirements import find_runtime_faults
 from tests.support.config_helpers import error_of
@@ -20,11 +18,12 @@ def test_the_keys_of_a_service_may_come_from_several_sources(tmp_path, monkeypat
     )
     sets = ["services.shop.port_tag=http,http2", "services.shop.fail_open=no", "services.old="]
     (table,) = load_settings(str(path), sets).services.values()
-    assert ServiceSettings(**table) == ServiceSettings(
-        {"zone": "eu", "version": "1.10"}, ("http", "http2"), False
-    )
+    assert table == {
+        "tags": {"zone": "eu", "version": "1.10"},
+        "port_tag": ("http", "http2"),
+        "fail_open": False,
+    }
     assert format_setting(table) == "tags={zone=eu,version=1.10},port_tag=[http,http2],fail_open=false"
-    assert tuple(SERVICE_KEYS) == ServiceSettings.__struct_fields__
 
 
 @pytest.mark.parametrize(
