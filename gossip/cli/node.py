@@ -243,7 +243,7 @@ def run_node(args: argparse.Namespace) -> int:
     with defer_interrupt():
         from gossip.process import run
         from gossip.process.network_wait import find_offline_warning
-        from gossip.server.tls_setup import AddressNotCoveredError
+        from gossip.server.net.tls.errors import AddressNotCoveredError
 
     if offline := find_offline_warning(source.listen_rule):
         warnings.append(offline)

@@ -27,6 +27,7 @@ from gossip.core.settings import Settings, as_check_table, diff_settings
 from gossip.core.views.fallback import read_declared_checks
 from gossip.core.wire.address import DEFAULT_PORT, Address
 from gossip.core.wire.binding import Binding
+from gossip.server.net.tls.errors import AddressNotCoveredError
 from gossip.server.problems.security import find_exposed_keys, find_security_problems
 from gossip.server.requirements import (
     create_own_directories,
@@ -35,7 +36,7 @@ from gossip.server.requirements import (
     find_runtime_faults,
     find_start_faults,
 )
-from gossip.server.tls_setup import AddressNotCoveredError, find_binding_conflict, load_tls
+from gossip.server.tls_setup import find_binding_conflict, load_tls
 
 _BOUND_SETTINGS = ("tags.", "node.name")  # a certificate may bind these
 _ANY_ADDRESS = Address("127.0.0.1", DEFAULT_PORT)

@@ -20,16 +20,6 @@ if TYPE_CHECKING:
 _EXPIRY_CHECK_INTERVAL_S = 0.5  # some certificates last less than a minute
 
 
-class AddressNotCoveredError(ConfigError):
-    """The node's certificate or pass is for another IP than the node advertises."""
-
-
-class CertificateNotPreparedError(ConfigError):
-    """The child process that reads the secret or pass has failed, perhaps for lack of memory."""
-
-    exit_status = 1  # the settings may be valid, so systemd should retry
-
-
 def load_tls(
     settings: TlsSettings,
     address: Address,
@@ -38,26 +28,18 @@ def load_tls(
     allow_invalid_dates: bool = False,
     check_binding: BindingCheck = lambda _: None,
 ) -> TlsPolicy | None:
-    """Return the node's TLS policy, or None if TLS is off. Raise ConfigError if a file cannot be used.
+    """Return the node's TLS policy, or None if TLS is off. Raise TlsFileError if a file cannot be used.
 
     `emit` receives events about the certificate. `allow_invalid_dates` accepts a certificate outside its
     validity period, because the clock may be wrong. `check_binding` is as in `TlsPolicy`.
     """
     if settings.mode == "off":
         return None
-    from gossip.server.net.tls.files import IssuerFailedError, TlsFileError, WrongAddressError
     from gossip.server.net.tls.policy import TlsPolicy
 
-    try:
-        return TlsPolicy(
-            settings, address, emit, allow_invalid_dates=allow_invalid_dates, check_binding=check_binding
-        )
-    except WrongAddressError as error:
-        raise AddressNotCoveredError(str(error)) from None
-    except IssuerFailedError as error:
-        raise CertificateNotPreparedError(str(error)) from None
-    except TlsFileError as error:
-        raise ConfigError(str(error)) from None
+    return TlsPolicy(
+        settings, address, emit, allow_invalid_dates=allow_invalid_dates, check_binding=check_binding
+    )
 
 
 def find_binding_conflict(settings: Settings, binding: Binding) -> str | None:
@@ -77,15 +59,10 @@ def watch_expiry(tls: TlsPolicy, stopping: Flag) -> None:
 
 def build_tls_reload(tls: TlsPolicy) -> Participant:
     """Return the steps that read the TLS files again, and report the first change in their contents."""
-    from gossip.server.net.tls.files import TlsFileError
-
     prepared: list[PreparedTls] = []
 
     def prepare(settings: Settings) -> None:
-        try:
-            prepared.append(tls.prepare(settings.tls, partial(find_binding_conflict, settings)))
-        except TlsFileError as error:
-            raise ConfigError(str(error)) from None
+        prepared.append(tls.prepare(settings.tls, partial(find_binding_conflict, settings)))
 
     def switch(update: SettingsUpdate) -> None:
         before = tls.file_summaries

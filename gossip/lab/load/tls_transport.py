@@ -10,7 +10,8 @@ from gossip.core.settings import TlsSettings
 from gossip.core.wire.address import Address
 from gossip.server.net.source_ip import choose_source_ip, source_ip_for
 from gossip.server.net.tls.connection import TlsConnection
-from gossip.server.net.tls.files import Credentials, TlsFileError
+from gossip.server.net.tls.errors import TlsFileError
+from gossip.server.net.tls.files import Credentials
 from gossip.server.net.tls.identity import build_identity, load_identity
 from gossip.server.net.tls.policy import Transport
 

@@ -1,7 +1,8 @@
-"""Why a TLS connection failed: a reason code for programs, and a message for the operator."""
+"""Why a TLS connection failed, as a reason code and a message, or why the node's credentials are unusable."""
 
 from enum import StrEnum
 
+from gossip.common.config.errors import ConfigError
 from gossip.core.text import printable
 
 # A listener that requires TLS sends this to a plaintext client. Pygossip skips it as a comment in the table.
@@ -63,6 +64,20 @@ class PlaintextPeerError(TlsError):
             "it answered in plain text: start it with the same secret (--secret FILE), or set its tls.mode",
         )
         self.received = received
+
+
+class TlsFileError(ConfigError):
+    """A TLS file or secret cannot be used. The message is one line for the user."""
+
+
+class AddressNotCoveredError(TlsFileError):
+    """The node's certificate or pass is for another IP than the node advertises."""
+
+
+class IssuerFailedError(TlsFileError):
+    """The child process that reads a secret or pass has failed, perhaps for lack of memory."""
+
+    exit_status = 1  # the file may be fine, so systemd should retry
 
 
 def parse_refusal(reply: bytes) -> TlsError | None:

@@ -19,22 +19,11 @@ from gossip.common.util.text_file import SECRET_MAX, UnreadableError, read_pem, 
 from gossip.core.settings import TlsSettings
 from gossip.core.text import printable
 from gossip.server.net.tls.certificates import TEXT_MAX, Crl, LoadedCertificate, is_newer_secret
+from gossip.server.net.tls.errors import IssuerFailedError, TlsFileError
 from gossip.server.net.tls.issuer import IssuerError, run_issuer
 from gossip.server.net.tls.pem import CERTIFICATE_BEGIN, find_private_keys, normalize_pem
 
 _CRL_BYTES_MAX: Final = 32 << 20  # about 600,000 entries in PEM
-
-
-class TlsFileError(Exception):
-    """A TLS file or secret cannot be used. The message is one line for the user."""
-
-
-class WrongAddressError(TlsFileError):
-    """This node's certificate is not valid for its advertised IP."""
-
-
-class IssuerFailedError(TlsFileError):
-    """The child process that reads a secret or pass has failed. The file may be fine, so a retry may work."""
 
 
 class Credentials(Struct, frozen=True):

@@ -27,8 +27,8 @@ from gossip.server.net.tls.certificates import (
     verification_error,
 )
 from gossip.server.net.tls.description import describe_peer
-from gossip.server.net.tls.errors import TlsError, TlsReason
-from gossip.server.net.tls.files import Credentials, TlsFileError, encode_pem, read_credentials
+from gossip.server.net.tls.errors import TlsError, TlsFileError, TlsReason
+from gossip.server.net.tls.files import Credentials, encode_pem, read_credentials
 from gossip.server.net.tls.trust_path import TrustPaths
 
 _FLIGHTS_MAX = 8  # a handshake takes three

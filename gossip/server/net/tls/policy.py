@@ -46,7 +46,9 @@ from gossip.server.net.tls.errors import (
     INCONCLUSIVE_REASONS,
     REFUSED_PREFIX,
     WRONG_SOURCE_PREFIX,
+    AddressNotCoveredError,
     TlsError,
+    TlsFileError,
     TlsReason,
 )
 from gossip.server.net.tls.events import (
@@ -59,7 +61,6 @@ from gossip.server.net.tls.events import (
     TlsRefused,
     TlsReloadFailed,
 )
-from gossip.server.net.tls.files import TlsFileError, WrongAddressError
 from gossip.server.net.tls.identity import CertificateDateError, TlsIdentity, load_identity
 from gossip.server.net.tls.renewal import (
     DAY_S,
@@ -383,7 +384,7 @@ class TlsPolicy:
                 return identity
             why = f"{identity.credentials.origin}: {wrong_name_error(identity.cert, host).detail}"
             needed = f"{'subjectAltName IP:' if settings.cert else 'a pass for '}{host}"
-            raise WrongAddressError(f"{why}; expected {needed}, this node's advertised address")
+            raise AddressNotCoveredError(f"{why}; expected {needed}, this node's advertised address")
         return identity
 
     def _activate(self, identity: TlsIdentity) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from gossip.core.settings import TlsSettings
-from gossip.server.net.tls.files import TlsFileError
+from gossip.server.net.tls.errors import TlsFileError
 from tests.e2e.test_doc_commands import part
 from tests.support.doc_sessions import needs
 from tests.support.tls import HOST, TlsParty, stdlib_context

@@ -15,6 +15,7 @@ from gossip.core.settings import SettingDifference, Settings, TlsSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.server.net.tls import certificate_hosts
+from gossip.server.net.tls.errors import TlsFileError
 from gossip.server.net.tls.events import (
     TlsCertificate,
     TlsCertificateExpiring,
@@ -22,7 +23,6 @@ from gossip.server.net.tls.events import (
     TlsNamesUnanswered,
     TlsReloadFailed,
 )
-from gossip.server.net.tls.files import TlsFileError
 from tests.support.peers import ON_LOOPBACK
 from tests.support.tls import (
     FUTURE,

@@ -9,7 +9,7 @@ from gossip.common.config.secret_file import format_secrets, generate_secret
 from gossip.core.settings import TlsSettings
 from gossip.ops.deploy.secret_passes import HostPass, reissue_pass
 from gossip.server.net.tls.certificates import is_for_any_address, parse_secret_name
-from gossip.server.net.tls.files import TlsFileError
+from gossip.server.net.tls.errors import TlsFileError
 from gossip.server.net.tls.identity import load_identity
 from gossip.server.net.tls.parsing import parse_certificate, split_pass
 from gossip.server.net.tls.secret import derive_ca, issue_certificate, issue_pass

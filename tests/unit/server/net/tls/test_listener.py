@@ -15,8 +15,7 @@ from gossip.core.settings import TlsSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RequestFailure
 from gossip.server.net.tls.connection import TlsConnection
-from gossip.server.net.tls.errors import TLS_REQUIRED_LINE, TlsError
-from gossip.server.net.tls.files import TlsFileError
+from gossip.server.net.tls.errors import TLS_REQUIRED_LINE, TlsError, TlsFileError
 from gossip.server.net.tls.identity import load_identity
 from tests.support.peers import ON_LOOPBACK, connect_client, in_thread, read_to_end
 from tests.support.polling import wait_until

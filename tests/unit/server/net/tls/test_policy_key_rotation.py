@@ -13,7 +13,7 @@ from gossip.common.config.secret_file import format_secrets, generate_secret
 from gossip.core.settings import StreamSettings, TlsSettings
 from gossip.server.net.client import connect
 from gossip.server.net.stream import PeerStream
-from gossip.server.net.tls.files import TlsFileError
+from gossip.server.net.tls.errors import TlsFileError
 from gossip.server.net.tls.identity import load_identity
 from gossip.server.net.tls.parsing import is_issued_by
 from gossip.server.net.tls.secret import derive_ca, issue_certificate

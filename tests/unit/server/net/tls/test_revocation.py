@@ -23,8 +23,8 @@ from gossip.server.check_config import check_settings
 from gossip.server.net.client import connect
 from gossip.server.net.stream import PeerStream
 from gossip.server.net.tls.connection import TlsConnection
+from gossip.server.net.tls.errors import TlsFileError
 from gossip.server.net.tls.events import TlsCrlExpired, TlsCrlLoaded
-from gossip.server.net.tls.files import TlsFileError
 from tests.support.peers import ON_LOOPBACK, WAIT_TIMEOUT_S
 from tests.support.polling import wait_until
 from tests.support.processes import free_ports

@@ -27,7 +27,7 @@ from gossip.server.net.client import connect
 from gossip.server.net.connection import Connection
 from gossip.server.net.stream import PeerStream
 from gossip.server.net.tls.certificates import parse_secret_name
-from gossip.server.net.tls.files import TlsFileError
+from gossip.server.net.tls.errors import TlsFileError
 from gossip.server.net.tls.parsing import parse_certificate
 from gossip.server.net.tls.secret import derive_ca, issue_pass
 from gossip.server.problems.security import find_exposed_keys

@@ -16,8 +16,7 @@ from gossip.common.config.secret_file import format_secrets, generate_secret
 from gossip.core.settings import TlsSettings
 from gossip.core.wire.address import Address
 from gossip.server.net.tls import identity
-from gossip.server.net.tls.errors import TlsError, TlsReason, parse_refusal
-from gossip.server.net.tls.files import TlsFileError
+from gossip.server.net.tls.errors import TlsError, TlsFileError, TlsReason, parse_refusal
 from tests.support.peers import WAIT_TIMEOUT_S
 from tests.support.tls import FUTURE, HOST, PAST, Issued, TlsParty, issue, with_crl, write_chain
 from tests.support.tls_reload import try_reload
