@@ -53,7 +53,7 @@ INNER_LAYERS = {
         "driver": "api net log",
         "problems": "api net log",
         "commands": "api directory problems",
-        "control": "api commands",
+        "control": "api problems commands",
     },
     "features": {
         **{path.stem: "" for path in (ROOT / "gossip" / "features").glob("[!_]*")},
