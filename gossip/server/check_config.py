@@ -4,13 +4,14 @@
 node cannot run with, and warns about the others.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from gossip.common.config.checks import parse_check, parse_fallback_check
+from gossip.common.config.checks import CheckSpec, parse_check, parse_fallback_check
 from gossip.common.config.files import ConfigPaths, is_special_file
 from gossip.common.config.loader import (
     ConfigError,
@@ -23,7 +24,7 @@ from gossip.common.config.loader import (
 )
 from gossip.core.events import Event
 from gossip.core.redaction import format_setting
-from gossip.core.settings import Settings, as_check_table, diff_settings
+from gossip.core.settings import Settings, as_check_table, diff_settings, resolve_checks
 from gossip.core.views.fallback import read_declared_checks
 from gossip.core.wire.address import DEFAULT_PORT, Address
 from gossip.core.wire.binding import Binding
@@ -40,6 +41,8 @@ from gossip.server.tls_setup import find_binding_conflict, load_tls
 
 _BOUND_SETTINGS = ("tags.", "node.name")  # a certificate may bind these
 _ANY_ADDRESS = Address("127.0.0.1", DEFAULT_PORT)
+_STATUS_1_FAILS = "exit status 1 is a failure, whatever the output; warn_exit = 1 makes it a warning"
+_STATUS_1_WARNS = "in nagios/plugins, exit status 1 is only a warning; warn_exit = 0 makes it a failure"
 
 
 def check_settings(
@@ -60,7 +63,7 @@ def check_settings(
     headline = "OK: a node that has no address yet" if is_waiting else f"OK: a node known as {own}"
     problems = find_security_problems(settings, find_exposed_keys(settings, paths), tls_events)
     warnings = [f"warning: {each}" for each in problems]
-    return [headline, *_describe_values(settings, loaded), *_describe_host_headers(settings), *warnings]
+    return [headline, *_describe_values(settings, loaded), *_describe_checks(settings), *warnings]
 
 
 def prepare_start(settings: Settings) -> list[str]:
@@ -150,15 +153,29 @@ def find_tls_faults(
     return ()
 
 
-def _describe_host_headers(settings: Settings) -> Iterator[str]:
-    """Yield a note for each HTTP check whose Host header omits the port to which it connects."""
-    specs = {f"checks.{key}": parse_check(as_check_table(it)["run"]) for key, it in settings.checks.items()}
-    for key, url in read_declared_checks(settings).items():
-        specs[f"services.{key}.fallback_check"] = parse_fallback_check(url, _ANY_ADDRESS)
-    for key, spec in specs.items():
-        name = spec.server_name
-        if name and not urlsplit(f"//{name}").port and urlsplit(spec.target).port not in (None, 80, 443):
-            yield f"note: {key} sends Host: {name}; if the server expects a port, write #name={name}:PORT"
+def _describe_checks(settings: Settings) -> list[str]:
+    """Return a note for each rule that may surprise, with the checks to which it applies."""
+    keys: defaultdict[str, list[str]] = defaultdict(list)  # by note
+    for name, check in resolve_checks(settings.checks, settings.health).items():
+        spec = parse_check(check.run)
+        for note in _list_network_notes(spec):
+            keys[note].append(f"checks.{name}")
+        if spec.program and not check.sets_tags and "warn_exit" not in as_check_table(settings.checks[name]):
+            keys[_STATUS_1_WARNS if check.warn_exit else _STATUS_1_FAILS].append(f"checks.{name}")
+    for name, url in read_declared_checks(settings).items():
+        for note in _list_network_notes(parse_fallback_check(url, _ANY_ADDRESS)):
+            keys[note].append(f"services.{name}.fallback_check")
+    return [f"note: {', '.join(keys[note])}: {note}" for note in keys]
+
+
+def _list_network_notes(spec: CheckSpec) -> Iterator[str]:
+    name = spec.server_name
+    if name and not urlsplit(f"//{name}").port and urlsplit(spec.target).port not in (None, 80, 443):
+        yield f"the Host header is {name}; if the server expects a port, write #name={name}:PORT"
+    if spec.declares_tls_proxy:
+        yield "with X-Forwarded-Proto:https, a redirect to HTTPS passes even if this host does not answer it"
+    if spec.kind == "tcp":
+        yield "a frozen server still accepts connections, and passes; an HTTP or exec: check notices it"
 
 
 def _describe_values(settings: Settings, loaded: LoadedConfig | None) -> Iterator[str]:

@@ -54,6 +54,11 @@ class CheckSpec(Struct, frozen=True):
     method: str = "GET"
     headers: urls.Options = ()
 
+    @property
+    def declares_tls_proxy(self) -> bool:
+        """Whether the headers say that a proxy in front of the host ends TLS."""
+        return ("x-forwarded-proto", "https") in ((name.lower(), it.lower()) for name, it in self.headers)
+
 
 def parse_check(text: str, expected: str = _CHECK_EXPECTED) -> CheckSpec:
     """Parse an `http://`, `https://`, `tcp://`, `exec:` or `follow:` health check. Raises ValueError."""

@@ -115,9 +115,8 @@ class HttpCheck:
 
     def _is_balancers_tls(self, url: SplitResult) -> bool:
         """Return whether a redirect leads to HTTPS, although the check declares that a proxy ends TLS."""
-        headers = {name.lower(): value.lower() for name, value in self._check.headers}
-        is_declared = headers.get("x-forwarded-proto") == "https"
-        return is_declared and url.scheme == "https" and self._locate(url) != _find_origin(self._start)
+        is_other_https = url.scheme == "https" and self._locate(url) != _find_origin(self._start)
+        return is_other_https and self._check.declares_tls_proxy
 
     def _follow(self, url: SplitResult, target: SplitResult, *, is_same_page: bool) -> None:
         """Note a redirect. Another port may belong to another program, unless the site has moved to HTTPS."""

@@ -149,8 +149,8 @@ def test_another_port_of_the_name_is_another_port_of_the_host(serve):
 def test_check_config_shows_a_host_header_without_the_checks_port(url, is_noted):
     service = f'{{tags=["role=web"], port_tag="http", fallback_check="http://{url.format("{host}")}"}}'
     settings = load_settings("/dev/null", [f"checks.a=http://{url.format(HOST)}", f"services.b={service}"])
-    noted = [line.split()[1] for line in check_settings(settings) if "sends Host: shop;" in line]
-    assert noted == ["checks.a", "services.b.fallback_check"] * is_noted
+    noted = [line.split(": ")[1] for line in check_settings(settings) if "Host header is shop;" in line]
+    assert noted == ["checks.a, services.b.fallback_check"] * is_noted
 
 
 def test_a_site_may_insist_on_its_port_in_the_host_header(serve):
