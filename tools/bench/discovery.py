@@ -70,7 +70,7 @@ def _compare_clusters(size: int, rounds: int) -> list[BenchRow]:
     label = f"CPU time for a drain in a service of {size} instances, {crowd} with 50 watched services"
     drain = row_with_baseline(label, costs, baseline, format_ms, _ALONE, _DRAIN_RATIO_MAX)
     delay = row_with_baseline("time until a watcher sees a drain", delays, baseline_delays, format_ms, _ALONE)
-    return [*rows, for_manual(drain), for_manual(delay)]
+    return [*rows, drain, for_manual(delay)]
 
 
 def _compare_with_consul(size: int, rounds: int) -> list[BenchRow]:

@@ -125,8 +125,8 @@ def measure_stalls() -> list[BenchRow]:
         readers["/sd"] = lambda: _fetch_page(http, f"/sd?absent{monotonic()}=")
         with spawn_node(_READ_MEMBERS, 1, settings, signed=True, command=command, control=control):
             members = json.loads(_run_command(control, "members --json"))
-            rows = {
-                label: row_with_baseline(
+            return [
+                row_with_baseline(
                     label=f"longest pause of a node while it answers {label} with {_READ_MEMBERS:,} members",
                     samples=[_longest_stall_s(path, read) for _ in range(_READ_REPEATS)],
                     baseline=[measure_cpu_s(json.dumps, members) for _ in range(_READ_REPEATS)],
@@ -135,8 +135,7 @@ def measure_stalls() -> list[BenchRow]:
                     target=_STALL_RATIO_MAX,
                 )
                 for label, read in readers.items()
-            }
-    return [for_manual(row) if label == "/members" else row for label, row in rows.items()]
+            ]
 
 
 def _longest_stall_s(path: Path, read: Callable[[], object]) -> float:

@@ -15,7 +15,7 @@ from gossip.client.subprocesses import gossipd_command
 from gossip.common.util.system import raise_open_files_limit
 from gossip.lab.load.usage import read_usage
 from tools.bench.bare_servers import BARE_SERVER_COMMAND
-from tools.bench.rows import BenchRow, for_manual, format_ms, format_us, row_with_baseline
+from tools.bench.rows import BenchRow, format_ms, format_us, row_with_baseline
 from tools.bench.servers import (
     BenchError,
     BenchServer,
@@ -37,7 +37,6 @@ _TIMEOUT_S = 20.0
 _TURNS = 7
 _TURN_S = 1.0
 _CLIENTS = 50
-_MANUAL_MEMBERS_MIN = 250  # smaller tables cost about the same
 
 # Limits, deadlines and the table's lookup may add this much to gevent's own cost. The ratio to C has no
 # target, because it mostly compares the host's interpreter with its kernel.
@@ -55,7 +54,7 @@ def measure(minimal: Path, directory: Path) -> list[BenchRow]:
         pattern = "one at a time" if burst == 1 else f"{burst} at a time"
         label = f"CPU time to send a table of {members:,} members to a client, {pattern}"
         row = row_with_baseline(label, ours, bare, format_us, "for a bare StreamServer", _BARE_RATIO_MAX)
-        rows.append(for_manual(row) if members >= _MANUAL_MEMBERS_MIN else row)
+        rows.append(row)
         rows.append(row_with_baseline(label, ours, in_c, format_us, "for a minimal server in C"))
     return rows
 
@@ -128,7 +127,7 @@ def measure_stalled_clients() -> list[BenchRow]:
     return [
         row_with_baseline(crowded, [meanwhile], [before], format_ms, baseline, _STALLED_LATENCY_RATIO_MAX),
         row_with_baseline(f"{label}, after those clients have left", [after], [before], format_ms, baseline),
-        for_manual(memory),
+        memory,
     ]
 
 
