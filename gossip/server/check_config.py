@@ -175,7 +175,7 @@ def _list_network_notes(spec: CheckSpec) -> Iterator[str]:
     if spec.declares_tls_proxy:
         yield "with X-Forwarded-Proto:https, a redirect to HTTPS passes even if this host does not answer it"
     if spec.kind == "tcp":
-        yield "a frozen server still accepts connections, and passes; only a check that awaits an answer fails"
+        yield "a frozen server still accepts connections, and passes; a check that awaits an answer fails"
 
 
 def _describe_values(settings: Settings, loaded: LoadedConfig | None) -> Iterator[str]:
