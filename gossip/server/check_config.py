@@ -63,7 +63,7 @@ def check_settings(
     headline = "OK: a node that has no address yet" if is_waiting else f"OK: a node known as {own}"
     problems = find_security_problems(settings, find_exposed_keys(settings, paths), tls_events)
     warnings = [f"warning: {each}" for each in problems]
-    return [headline, *_describe_values(settings, loaded), *_describe_checks(settings), *warnings]
+    return [headline, *_describe_values(settings, loaded), *describe_checks(settings), *warnings]
 
 
 def prepare_start(settings: Settings) -> list[str]:
@@ -153,7 +153,7 @@ def find_tls_faults(
     return ()
 
 
-def _describe_checks(settings: Settings) -> list[str]:
+def describe_checks(settings: Settings) -> list[str]:
     """Return a note for each rule that may surprise, with the checks to which it applies."""
     keys: defaultdict[str, list[str]] = defaultdict(list)  # by note
     for name, check in resolve_checks(settings.checks, settings.health).items():

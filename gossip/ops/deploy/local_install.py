@@ -42,6 +42,7 @@ from gossip.ops.deploy.settings_file import (
     read_secret_text,
 )
 from gossip.ops.deploy.target import InstallTarget, run_tool
+from gossip.server.check_config import describe_checks
 
 # Outcomes. They are sent to the `install_command` that drives this host over ssh, so the strings must stay.
 MEMBER = "member"
@@ -128,6 +129,8 @@ def install(args: argparse.Namespace, target: InstallTarget) -> str:
     if not (args.dry_run or location.is_copy):  # the service user cannot write bytecode there
         compileall.compile_dir(location.directory / "gossip", quiet=2)
     _warn_about_settings(plan, is_being_secured=bool(args.close))
+    if args.dry_run:  # before an upgrade, the host has only the former version's `--check-config`
+        print_lines(map(printable, describe_checks(settings)))
     if not has_systemd:
         return _print_manual_start(location, args) if target.is_live_system else ""
     action = layout.choose_unit_action(changed, _is_unit_running())

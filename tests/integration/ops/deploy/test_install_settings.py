@@ -135,6 +135,18 @@ def test_what_a_node_would_refuse_is_not_written(tmp_path, capfd, dry_run, host,
     assert not [*root.iterdir()]
 
 
+def test_a_dry_run_reports_the_checks_that_an_upgrade_changes(tmp_path, capfd):
+    checks = ["--set", "checks.shop=http://127.0.0.1:8080/#name=shop", "--set", "checks.disk=exec:check_disk"]
+    assert plan_installation(tmp_path, "--set", "tls.mode=off", *checks) == 0
+    printed = capfd.readouterr().out
+    assert "note: checks.shop: the Host header is shop;" in printed
+    assert "note: checks.disk: exit status 1" in printed
+
+    unquoted = "checks.list=exec:cut -d ; -f 1"
+    assert plan_installation(tmp_path, "--set", "tls.mode=off", "--set", unquoted) == 2
+    assert "checks.list" in capfd.readouterr().err
+
+
 def write_settings(root, text):
     file = root / layout.SETTINGS_FILE[1:]
     file.parent.mkdir(parents=True)
