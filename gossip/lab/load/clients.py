@@ -83,7 +83,14 @@ class LoadContext:
         """
         deadline = monotonic() + self.timeout_s
         result = send_request_via(
-            self.target, self.transport, request, b"", self._limits, deadline, self.source_ip
+            self.target,
+            self.transport,
+            request,
+            b"",
+            self._limits,
+            deadline,
+            self.source_ip,
+            needs_round_trip=False,
         )
         if isinstance(result, RequestFailure):
             if result.reason == TlsReason.PLAIN_PEER and self._may_fall_back:

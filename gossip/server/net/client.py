@@ -85,15 +85,20 @@ def send_request_via(
     limits: PullSettings,
     deadline: float,
     source: str | None,
+    *,
+    needs_round_trip: bool = True,
 ) -> RawReply | RequestFailure:
-    """Like `send_request`, but over one transport (None for plain text) and until a monotonic `deadline`."""
+    """Like `send_request`, but over one transport (None for plain text) and until a monotonic `deadline`.
+
+    Without `needs_round_trip`, the reply may lack `connect_s`, which takes a twentieth of a plain pull's CPU.
+    """
     try:
         connection, connect_s = connect_via(peer, transport, request, deadline, source, limits)
     except OSError as error:
         return failure_from_error(error)
     try:
         reader = ReplyReader(limits.max_bytes, limits.max_lines, stop_prefix)
-        return _read_result(connection, reader, limits.quiet_s, deadline, connect_s)
+        return _read_result(connection, reader, limits.quiet_s, deadline, connect_s, needs_round_trip)
     finally:
         connection.close()
 
@@ -216,7 +221,12 @@ def drain_legacy_table(
 
 
 def _read_result(
-    connection: Connection, reader: ReplyReader, quiet_s: float, deadline: float, connect_s: float
+    connection: Connection,
+    reader: ReplyReader,
+    quiet_s: float,
+    deadline: float,
+    connect_s: float,
+    needs_round_trip: bool,
 ) -> RawReply | RequestFailure:
     """Read a reply and classify the outcome.
 
@@ -227,7 +237,7 @@ def _read_result(
         end = _read_reply(connection, reader, quiet_s, deadline)
     except OSError as error:
         return failure_from_error(error, reader.size)
-    if connect_s == inf:  # a `ReadOnlySocket` did not wait for the handshake
+    if connect_s == inf and needs_round_trip:  # a `ReadOnlySocket` did not wait for the handshake
         connect_s = read_round_trip_s(connection)
     certificate = getattr(connection, "certificate", None)  # only a `TlsConnection` has one
     reply = reader.to_reply(end, connect_s, None if certificate is None else certificate.binding)
