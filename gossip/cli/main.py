@@ -43,7 +43,8 @@ def main(argv: Sequence[str], patch: Callable[[], None] = lambda: None) -> int:
 
 def _dispatch(argv: Sequence[str], patch: Callable[[], None]) -> int:
     """Import and run the subcommand that `argv` names, or else a node. Return the exit status."""
-    gc.set_threshold(10_000, 10, 10)  # collect less often, already during the imports
+    # Collect less often, already during the imports. A larger middle generation would pause a busy node.
+    gc.set_threshold(10_000, 1, 60)
     command = SUBCOMMANDS.get(argv[0]) if argv else None
     if command is None or not command.entry_point:
         accept_sigterm()

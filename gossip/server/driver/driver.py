@@ -20,7 +20,7 @@ from gossip.core.events import Event
 from gossip.core.settings import LiveSettings, Settings
 from gossip.core.user_messages import QUERY_PREFIX
 from gossip.core.wire.address import Address
-from gossip.server.driver.handlers import now
+from gossip.server.driver.handlers import Turns, now
 from gossip.server.driver.joining import Joiner
 from gossip.server.driver.listeners import Listeners
 from gossip.server.driver.queries import AnswerQuery, Queries
@@ -68,8 +68,9 @@ class Driver:
         self._schedule_save = schedule_save
         self._on_round = on_round
         self.listeners = Listeners(node, supervisor, settings, transport.tls, self._accept)
-        self.requests = Requests(node, self.execute, supervisor, transport)
-        self.streams = Streams(node, self.execute, supervisor, transport, settings, on_refusal)
+        turns = Turns()
+        self.requests = Requests(node, self.execute, supervisor, transport, turns)
+        self.streams = Streams(node, self.execute, supervisor, transport, turns, settings, on_refusal)
         self.queries = Queries(node, self.execute, supervisor, transport, settings, answer_query)
         self._joiner = Joiner(node, self.execute, supervisor, settings)
         self._timers: dict[Timer, Greenlet] = {}

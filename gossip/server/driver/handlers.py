@@ -11,19 +11,23 @@ from gossip.core.events import ClientRefused
 
 type Execute = Callable[[Output], Output]  # `Driver.execute`
 
-_LARGE_INPUT_BYTES = 8192  # about thirty records, which take a few milliseconds
-_turn = Semaphore()
+_TURN_GAP_S = 0.001  # after a shorter sleep, a greenlet could resume before the sockets are served
 
 
-def wait_for_turn(input_bytes: int) -> None:
-    """Let only one large input be handled in each iteration of the event loop; a small one does not wait.
+class Turns:
+    """Lets a node handle only one large input in each iteration of the event loop.
 
     At a join, or when many hosts leave, several peers send hundreds of records at the same moment. Handled in
-    a row, they would hold up DNS answers and acks for a tenth of a second.
+    a row, they would hold up DNS answers and acks.
     """
-    if input_bytes > _LARGE_INPUT_BYTES:
-        with _turn:
-            gevent.sleep(1e-6)  # with 0, this greenlet could resume before sockets are polled
+
+    def __init__(self) -> None:
+        self._lock = Semaphore()
+
+    def wait(self) -> None:
+        """Return in a later iteration than for the previous caller."""
+        with self._lock:
+            gevent.sleep(_TURN_GAP_S)
 
 
 def now() -> Instant:

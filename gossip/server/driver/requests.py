@@ -17,16 +17,21 @@ from gossip.core.node import Node
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.server.api import JoinReport, TableReadResult
-from gossip.server.driver.handlers import Execute, now, wait_for_turn
+from gossip.server.driver.handlers import Execute, Turns, now
 from gossip.server.driver.supervisor import Supervisor
 from gossip.server.driver.transport import Transport
+
+_LARGE_REPLY_BYTES = 32_768  # so many new records take about 10 ms
 
 
 class Requests:
     """The outbound requests of one node. Each runs in a greenlet of `queues`."""
 
-    def __init__(self, node: Node, execute: Execute, supervisor: Supervisor, transport: Transport) -> None:
+    def __init__(
+        self, node: Node, execute: Execute, supervisor: Supervisor, transport: Transport, turns: Turns
+    ) -> None:
         self._node = node
+        self._turns = turns
         self._execute = execute
         self._stopping = supervisor.stopping
         self._transport = transport
@@ -48,7 +53,8 @@ class Requests:
         try:
             with self.queues.cancellable(peer):
                 received = self._transport.send_request(request)
-                wait_for_turn(len(received.data) if isinstance(received, RawReply) else 0)
+                if isinstance(received, RawReply) and len(received.data) > _LARGE_REPLY_BYTES:
+                    self._turns.wait()
                 result = received
         finally:
             if result is None:  # it was cancelled, the node is stopping, or there is a bug

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
-from itertools import count
+from itertools import batched, count
 
 import gevent
 from gevent.pool import Group
@@ -11,11 +11,13 @@ from gossip.core.effects import Output, SendLeave
 from gossip.core.node import Node
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
-from gossip.server.driver.handlers import Execute, find_refusal, now, wait_for_turn
+from gossip.server.driver.handlers import Execute, Turns, find_refusal, now
 from gossip.server.driver.supervisor import Supervisor
 from gossip.server.driver.transport import Transport
 from gossip.server.net.connection import Connection
 from gossip.server.net.stream import REFUSAL_PREFIX, PeerStream, StreamRefusedError
+
+_LINES_PER_TURN = 16  # with hooks and alerts, so many departures take about 10 ms; up to half do not wait
 
 
 class Streams:
@@ -27,6 +29,7 @@ class Streams:
         execute: Execute,
         supervisor: Supervisor,
         transport: Transport,
+        turns: Turns,
         settings: LiveSettings,
         on_refusal: Callable[[Address, str], None],
     ) -> None:
@@ -34,6 +37,7 @@ class Streams:
         self._execute = execute
         self._supervisor = supervisor
         self._transport = transport
+        self._turns = turns
         self._settings = settings
         self._on_refusal = on_refusal
         self.open: dict[int, PeerStream] = {}
@@ -85,9 +89,13 @@ class Streams:
         self.end(stream_id)
 
     def _deliver(self, stream_id: int, lines: list[bytes]) -> None:
-        wait_for_turn(sum(map(len, lines)))
-        if stream_id in self.open:
-            self._execute(self._node.handle_stream_lines(stream_id, lines, now()))
+        """Pass the lines of one read to the core, in parts between which the node answers others."""
+        for part in batched(lines, _LINES_PER_TURN, strict=False):
+            if len(lines) > _LINES_PER_TURN // 2:
+                self._turns.wait()
+            if stream_id not in self.open:
+                return
+            self._execute(self._node.handle_stream_lines(stream_id, part, now()))
 
     def send(self, stream_id: int, data: bytes) -> None:
         """Queue data on a stream, if it is still open. End the stream if its send queue overflows."""
