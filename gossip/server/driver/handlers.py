@@ -26,6 +26,7 @@ class Turns:
 
     def wait(self) -> None:
         """Return in a later iteration than for the previous caller."""
+        gevent.sleep(0)  # or the caller that has just had a turn would take the lock ahead of those that wait
         with self._lock:
             gevent.sleep(_TURN_GAP_S)
 

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 from itertools import batched, count
+from math import ceil
 
 import gevent
 from gevent.pool import Group
@@ -17,7 +18,7 @@ from gossip.server.driver.transport import Transport
 from gossip.server.net.connection import Connection
 from gossip.server.net.stream import REFUSAL_PREFIX, PeerStream, StreamRefusedError
 
-_LINES_PER_TURN = 16  # with hooks and alerts, so many departures take about 10 ms; up to half do not wait
+_BYTES_PER_TURN = 2048  # about ten records; with hooks and alerts, so many departures take 10 ms
 
 
 class Streams:
@@ -89,9 +90,11 @@ class Streams:
         self.end(stream_id)
 
     def _deliver(self, stream_id: int, lines: list[bytes]) -> None:
-        """Pass the lines of one read to the core, in parts between which the node answers others."""
-        for part in batched(lines, _LINES_PER_TURN, strict=False):
-            if len(lines) > _LINES_PER_TURN // 2:
+        """Pass the lines of one read to the core. If many are new, do so in parts that each take a turn."""
+        known = self._node.table.lines
+        parts = 1 + sum(len(line) for line in lines if line not in known) // _BYTES_PER_TURN
+        for part in batched(lines, ceil(len(lines) / parts), strict=False):
+            if parts > 1:
                 self._turns.wait()
             if stream_id not in self.open:
                 return

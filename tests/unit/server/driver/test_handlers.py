@@ -35,10 +35,30 @@ def test_a_client_is_answered_between_the_turns():
     assert max(map(len, runs)) <= 2
 
 
-@pytest.mark.parametrize(("count", "waits"), [(3, 0), (100, 7)])
-def test_a_stream_delivers_all_lines_in_order_and_only_many_wait(count, waits):
-    lines = [b"#word %d" % number for number in range(count)]
+def test_a_caller_that_needs_many_turns_lets_the_others_in():
+    turns = Turns()
+    finished = []
+
+    def handle(count):
+        for _ in range(count):
+            turns.wait()
+        finished.append(count)
+
+    gevent.joinall([gevent.spawn(handle, 20), gevent.spawn(handle, 2)], raise_error=True)
+    assert finished == [2, 20]
+
+
+RECORDS = [b"#word %194d" % number for number in range(80)]
+
+
+@pytest.mark.parametrize(
+    ("lines", "known", "waits"),
+    [(RECORDS[:3], (), 0), (RECORDS, (), 8), (RECORDS, RECORDS[5:], 0), ([b"#"] * 8000, (), 4)],
+    ids=["few", "many", "duplicates", "tiny"],
+)
+def test_a_stream_delivers_all_lines_in_order_and_only_many_new_bytes_wait(lines, known, waits):
     node, transport, turns = Mock(), Mock(), Mock()
+    node.table.lines = set(known)
     transport.open_stream.return_value.run = lambda on_lines, *_: on_lines(lines)
     Streams(node, Mock(), Mock(), transport, turns, Mock(), Mock()).dial(Address("10.0.0.2", 7000), b"")
     assert [line for call in node.handle_stream_lines.call_args_list for line in call.args[1]] == lines
