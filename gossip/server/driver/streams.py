@@ -90,7 +90,7 @@ class Streams:
         self.end(stream_id)
 
     def _deliver(self, stream_id: int, lines: list[bytes]) -> None:
-        """Pass the lines of one read to the core. If many are new, do so in parts that each take a turn."""
+        """Pass the lines of one read to the core. If the table lacks many, do so in parts, by turns."""
         known = self._node.table.lines
         parts = 1 + sum(len(line) for line in lines if line not in known) // _BYTES_PER_TURN
         for part in batched(lines, ceil(len(lines) / parts), strict=False):
