@@ -36,9 +36,7 @@ def test_events_reach_all_nodes_and_all_answer_queries(spawn: Spawn, tmp_path: P
 
     def start(number: int) -> Node:
         join = f"127.0.0.1:{ports[0]}"
-        own = settings(
-            node__name=f"web-{number}", node__data_dir=tmp_path / str(number), suspicion__refused_s=0
-        )
+        own = settings(node__name=f"web-{number}", node__data_dir=tmp_path / str(number))
         obeys = settings(hooks__run=json.dumps(HOOKS), hooks__accept_from="127.0.0.1")
         node: Node = spawn(Node, ports[number], "--join", join, *own, *obeys, *ALL_PULLS)
         return node
