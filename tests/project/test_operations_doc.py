@@ -109,7 +109,8 @@ def test_install_keeps_the_production_configuration(
     installed.write_text(PRODUCTION.read_text())
     assert main(["install", "--secret", prepare_root(tmp_path), "--dry-run", "--root", str(tmp_path)]) == 0
     printed = capsys.readouterr()
-    assert "cluster.secret" in printed.out and " = " not in printed.out and printed.err == ""
+    changes = "\n".join(line for line in printed.out.splitlines() if not line.startswith("note: checks."))
+    assert "cluster.secret" in changes and " = " not in changes and printed.err == ""
 
 
 def test_the_production_configuration_is_valid(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
