@@ -29,11 +29,7 @@ PAGE_FILE: Final = DOCS_DIR / "SETTINGS.md"
 _HEADING: Final = re.compile(r"^## (.*)\n", re.MULTILINE)
 _PARAGRAPH_END: Final = re.compile(r"(?<=\.)\n(?=[^\s-])")
 _RESTART: Final = "Needs a restart."
-_UNITS: Final = {"s": "seconds", "rounds": "rounds", "bytes": "bytes"}  # by the last word of a key
-# What the introduction says of all settings, or the default shows.
-_SAID_ELSEWHERE: Final = re.compile(
-    r"(?<=\.)\s+`~`\sis\sexpanded[.;]|;\s`~`\sis\sexpanded(?=\.)|:\strue\sor\sfalse(?=\.)|\s+Needs a reload\."
-)
+_IN_INTRODUCTION: Final = re.compile(r"(?<=\.)\s+(`~`\sis\sexpanded[.;]|Needs a reload\.)")
 # The later paragraphs that every setting keeps: those that define a value, or say when a change applies.
 _DEFINITION: Final = re.compile(r'["-]|\S+\s=\s|`~` is|An interface|Needs a|.*the default is')
 # Text that the page keeps although `abridge` would drop it, because it has names, limits or warnings. Each
@@ -108,9 +104,9 @@ def _render_setting(key: str, default: str, comment: str) -> Iterator[str]:
     paragraphs = _PARAGRAPH_END.split(_uncomment(description).strip())
     restart = ", *restart*" if _RESTART in paragraphs else ""
     text = "\n\n".join(_select_text(key, [paragraph for paragraph in paragraphs if paragraph != _RESTART]))
-    text = _SAID_ELSEWHERE.sub("", text)
-    if unit := _UNITS.get(key.rpartition("_")[2]):  # the key and the introduction give it
-        text = re.sub(rf",\sin\s{unit}:", ":", text)
+    text = _IN_INTRODUCTION.sub("", text)
+    if key.endswith("_s"):  # the introduction gives the unit
+        text = re.sub(r",\sin\sseconds:", ":", text)
     lines = [_link_settings(line) for line in render_text(text)]
     yield from (f"### {key}", "", f"Default {code(default)}{restart}. {lines[0]}", *lines[1:])
     yield from _render_comment("".join(subsections))
