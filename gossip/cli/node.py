@@ -357,7 +357,9 @@ def _load_node_settings(args: argparse.Namespace, *, may_wait: bool) -> tuple[Se
     if may_wait:
         with defer_interrupt():
             from gossip.process.network_wait import wait_for_addresses
-            from gossip.process.parent import is_start_cancelled
+
+            if args.until_eof:
+                from gossip.process.parent import is_start_cancelled
 
         def is_cancelled() -> bool:
             return bool(args.until_eof) and is_start_cancelled(is_embedded=args.embedded is not None)

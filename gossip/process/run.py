@@ -42,7 +42,6 @@ from gossip.process.banner import startup_banner
 from gossip.process.hangup import HangupHandler
 from gossip.process.log_reload import follow_settings
 from gossip.process.log_status import LogLossWatch, SinkStatus, logs_to_stdio
-from gossip.process.parent import crash_at_eof, follow_program, has_program_ended
 from gossip.server.check_config import prepare_start
 from gossip.server.commands import overview
 from gossip.server.commands.audit import Caller, identify_own_user, run_audited
@@ -92,8 +91,11 @@ def run_node(
     has_fixed_port = ANY_PORT not in (embedded or ())
     with logging_early_failure(settings, shell=shell):
         warnings = [printable(text) for text in (*warnings, *prepare_start(settings))]
-    if is_embedded and has_program_ended():
-        return 0
+    if is_embedded:
+        from gossip.process.parent import has_program_ended
+
+        if has_program_ended():
+            return 0
     address_watch = AddressWatch(reread)
     get_tls = partial(
         load_tls, settings.tls, advertised_address(settings), lambda _: None, allow_invalid_dates=True
@@ -479,6 +481,8 @@ def _run_until_stopped(
         if shell:
             gevent.spawn(_run_stdin_commands, first)
         if until_eof:
+            from gossip.process.parent import crash_at_eof, follow_program
+
             gevent.spawn(follow_program if is_embedded else crash_at_eof, first, log)
         first.stopping.wait()
     finally:
