@@ -12,6 +12,7 @@ from gossip.core.effects import Output, SendLeave
 from gossip.core.node import Node
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
+from gossip.core.wire.record import RECORD_PREFIX
 from gossip.server.driver.handlers import Execute, Turns, find_refusal, now
 from gossip.server.driver.supervisor import Supervisor
 from gossip.server.driver.transport import Transport
@@ -90,9 +91,10 @@ class Streams:
         self.end(stream_id)
 
     def _deliver(self, stream_id: int, lines: list[bytes]) -> None:
-        """Pass the lines of one read to the core. If the table lacks many, do so in parts, by turns."""
+        """Pass the lines of one read to the core. If many are new records, do so in parts, by turns."""
         known = self._node.table.lines
-        parts = 1 + sum(len(line) for line in lines if line not in known) // _BYTES_PER_TURN
+        new_records = (line for line in lines if line.startswith(RECORD_PREFIX) and line not in known)
+        parts = 1 + sum(map(len, new_records)) // _BYTES_PER_TURN
         for part in batched(lines, ceil(len(lines) / parts), strict=False):
             if parts > 1:
                 self._turns.wait()

@@ -6,6 +6,7 @@ import gevent
 import pytest
 from gevent import socket
 
+from gossip.core.user_messages import EVENT_PREFIX
 from gossip.core.wire.address import Address
 from gossip.server.driver.handlers import Turns
 from gossip.server.driver.streams import Streams
@@ -49,14 +50,21 @@ def test_a_caller_that_needs_many_turns_lets_the_others_in():
 
 
 RECORDS = [b"#word %194d" % number for number in range(80)]
+EVENTS = [EVENT_PREFIX + b"%300d" % number for number in range(50)]
 
 
 @pytest.mark.parametrize(
     ("lines", "known", "waits"),
-    [(RECORDS[:3], (), 0), (RECORDS, (), 8), (RECORDS, RECORDS[5:], 0), ([b"#"] * 8000, (), 4)],
-    ids=["few", "many", "duplicates", "tiny"],
+    [
+        (RECORDS[:3], (), 0),
+        (RECORDS, (), 8),
+        (RECORDS, RECORDS[5:], 0),
+        ([b"#"] * 8000, (), 0),
+        (EVENTS, (), 0),
+    ],
+    ids=["few", "many", "duplicates", "tiny", "events"],
 )
-def test_a_stream_delivers_all_lines_in_order_and_only_many_new_bytes_wait(lines, known, waits):
+def test_a_stream_delivers_all_lines_in_order_and_only_many_new_records_wait(lines, known, waits):
     node, transport, turns = Mock(), Mock(), Mock()
     node.table.lines = set(known)
     transport.open_stream.return_value.run = lambda on_lines, *_: on_lines(lines)
