@@ -19,6 +19,7 @@ from gossip.server.driver.transport import Transport
 from gossip.server.net.connection import Connection
 from gossip.server.net.stream import REFUSAL_PREFIX, PeerStream, StreamRefusedError
 
+_BURST_BYTES = 8192  # of new records in one read; fewer do not wait, or a rack's leave would arrive late
 _BYTES_PER_TURN = 2048  # about ten records; with hooks and alerts, so many departures take 10 ms
 
 
@@ -93,8 +94,8 @@ class Streams:
     def _deliver(self, stream_id: int, lines: list[bytes]) -> None:
         """Pass the lines of one read to the core. If many are new records, do so in parts, by turns."""
         known = self._node.table.lines
-        new_records = (line for line in lines if line.startswith(RECORD_PREFIX) and line not in known)
-        parts = 1 + sum(map(len, new_records)) // _BYTES_PER_TURN
+        new_bytes = sum(len(line) for line in lines if line.startswith(RECORD_PREFIX) and line not in known)
+        parts = ceil(new_bytes / _BYTES_PER_TURN) if new_bytes >= _BURST_BYTES else 1
         for part in batched(lines, ceil(len(lines) / parts), strict=False):
             if parts > 1:
                 self._turns.wait()

@@ -56,7 +56,7 @@ EVENTS = [EVENT_PREFIX + b"%300d" % number for number in range(50)]
 @pytest.mark.parametrize(
     ("lines", "known", "waits"),
     [
-        (RECORDS[:3], (), 0),
+        (RECORDS[:40], (), 0),
         (RECORDS, (), 8),
         (RECORDS, RECORDS[5:], 0),
         ([b"#"] * 8000, (), 0),
