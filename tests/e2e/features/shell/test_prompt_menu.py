@@ -136,7 +136,9 @@ def test_expected_arguments_are_shown_until_the_line_is_entered(terminal: Prompt
 def test_a_refused_command_is_recalled_but_not_suggested_even_in_a_later_shell(terminal, tmp_path):
     terminal.type("state 77\r")
     terminal.wait_line(".* one digit.*")
-    terminal.type("state 5\rstate 55\rstate ")
+    terminal.type("state 5\rstate 55\r")
+    terminal.wait_line(".* one digit.* not 55")  # until then, `state 5` on the screen may be typed text
+    terminal.type("state ")
     terminal.wait_prompt("state 5")
     terminal.type(UP)
     terminal.wait_prompt("state 55")
