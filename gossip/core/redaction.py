@@ -14,46 +14,43 @@ from gossip.core.sink_schemes import COLLECTOR_SCHEMES
 from gossip.core.text import printable
 
 SECRET_PREFIX = "gossipd-secret-"  # begins each line of a cluster secret
-_URL = re.compile(  # also matches a password with an unescaped /
+# `re` compiles each pattern at its first use. Compiling them all here would slow down every command.
+_URL = (  # also matches a password with an unescaped /
     r"""(?<![\w+])([\w+]{1,20}://)"""
     r"""([^\s/?#"']*@|[^\s/?#"':@[]+:[^\s/?#]*@|[^\s/?#"':@[]+:(?!\d+[/?#])[^\s"'@]*@)?"""
     r"""([^\s?#"']*)(\?[^\s#"']*)?"""
 )
 # A token in a path.
-_KEY = re.compile(r"(?<=/)(?=[^/]{32}|[^/]*?[A-Za-z0-9]{16})(?=[^/]*(?:\d|[a-z][A-Z]))[^/]+")
-_PATH = re.compile(
-    r"""([\w+]{1,20}://)(?:[^\s/?#"]*@)?([^\s/?#"',]*)[/?#](?:[^\s",]|,(?![\w+]+://))*(?<!')"""
-)
-_BARE = re.compile(r"""(?<![\w/.:@-])((?:[\w-]+\.)+[a-zA-Z]+)/[^\s",]+(?<!')""")  # a URL without a scheme
+_KEY = r"(?<=/)(?=[^/]{32}|[^/]*?[A-Za-z0-9]{16})(?=[^/]*(?:\d|[a-z][A-Z]))[^/]+"
+_PATH = r"""([\w+]{1,20}://)(?:[^\s/?#"]*@)?([^\s/?#"',]*)[/?#](?:[^\s",]|,(?![\w+]+://))*(?<!')"""
+_BARE = r"""(?<![\w/.:@-])((?:[\w-]+\.)+[a-zA-Z]+)/[^\s",]+(?<!')"""  # a URL without a scheme
 # A header's value may contain spaces and quotes, at which `_PATH` would take the URL to end.
-_FROM_HEADER_ON = re.compile(r"(?<=[#&])header=.*")
-_QUERY_VALUE = re.compile(r"(?<==)[^&]+|(?<![^&])[^=&]+(?![^&])")
-_HEADER = re.compile(r"""(?i)((?<![\w.-])[\w-]{0,40}(?:authorization|cookie|key|token):\s*)[^\s"'][^"']*""")
-_SINK_HEADER = re.compile(r"""(?i)(?<=[?#&])(header=[\w-]+(?::|%3a)) *+(?:[a-z]++ ++)?[^&\s"']+""")
+_FROM_HEADER_ON = r"(?<=[#&])header=.*"
+_QUERY_VALUE = r"(?<==)[^&]+|(?<![^&])[^=&]+(?![^&])"
+_HEADER = r"""(?i)((?<![\w.-])[\w-]{0,40}(?:authorization|cookie|key|token):\s*)[^\s"'][^"']*"""
+_SINK_HEADER = r"""(?i)(?<=[?#&])(header=[\w-]+(?::|%3a)) *+(?:[a-z]++ ++)?[^&\s"']+"""
 # A check's header ends only at the next option or a closing quote, so that a malformed one is hidden too.
-_CHECK_HEADER = re.compile(
+_CHECK_HEADER = (
     r"""(?i)(?<=[#&])(headers?=(?:[\w-]+(?::|%3a))?+)(?!…).+?"""
     r"""(?=&[a-z_]+=|["'][,:;}\]]|["']?$)"""
 )
-_WHOLE_HEADER = re.compile(r"([#&]header=[\w-]+:)[^&]*[\"'][^&]*")  # in a lone URL, a quote does not end it
-_OPTION = re.compile(
+_WHOLE_HEADER = r"([#&]header=[\w-]+:)[^&]*[\"'][^&]*"  # in a lone URL, a quote does not end it
+_OPTION = (
     r"""(?i)((?<!\S)--?[\w-]{0,40}(?:api-?key|password|secret|token)(?:=|\s+))"""
     r"""(?:\\?"[^"]*"|'[^']*'|[^\s"']+)"""
 )
-_VARIABLE = re.compile(
+_VARIABLE = (
     r"""(?i)((?<![\w.-])\w{0,40}(?:api_?key|passw(?:or)?d|secret|token)=)(?:"[^"]*"|'[^']*'|[^\s"'&;,]+)"""
 )
-_CLUSTER_SECRET = re.compile(r"(gossipd-secret-)[\w-]+", re.ASCII)
-_URL_PARTS = re.compile(
-    r"(\s*([\w+]+)://(?:…@)?(?:[\w.${}-]*|\[[^]]*\])(?::\d+)?(?![^/?#]))([^#]*)(.*)", re.DOTALL
-)
-_SCHEME = re.compile(r"\s*+(?!(?i:exec):)[\w+]+:/+")
+_CLUSTER_SECRET = r"(?a)(gossipd-secret-)[\w-]+"
+_URL_PARTS = r"(?s)(\s*([\w+]+)://(?:…@)?(?:[\w.${}-]*|\[[^]]*\])(?::\d+)?(?![^/?#]))([^#]*)(.*)"
+_SCHEME = r"\s*+(?!(?i:exec):)[\w+]+:/+"
 # A hook's events, and the next shell word. In `exec:PGPASSWORD=x psql`, that word ends at the `=`.
-_PROGRAM = re.compile(
+_PROGRAM = (
     r"\s*(?:(?i:exec:)|(?:member|user|query|\*)[^\s/=]*\s*=)?\s*"
     r"""(?:'[^'=]*'|"[^"=]*"|\\.|[^\s='"])*"""
 )
-_MISTYPED_URL = re.compile(r"\s*(?:\w+;?//|[\w.-]+:\d+/|[\d.]{7,}/)(?=.)")  # htp//host/…, or host:80/…
+_MISTYPED_URL = r"\s*(?:\w+;?//|[\w.-]+:\d+/|[\d.]{7,}/)(?=.)"  # htp//host/…, or host:80/…
 _registered_secrets: list[str] = []
 
 
@@ -76,12 +73,12 @@ def redact_command_or_url(text: str) -> str:
     """
     if text.startswith(("file:", "follow:", "stdout", "stderr")) and "," not in text:
         return redact_secrets(text)
-    scheme = _SCHEME.match(text)
+    scheme = re.match(_SCHEME, text)
     if scheme is None:
-        mistyped = _MISTYPED_URL.match(text)
+        mistyped = re.match(_MISTYPED_URL, text)
         return f"{mistyped[0]}…" if mistyped else redact_command(text)
-    text = redact_secrets(_WHOLE_HEADER.sub(r"\1…", text))
-    url = _URL_PARTS.fullmatch(text)
+    text = redact_secrets(re.sub(_WHOLE_HEADER, r"\1…", text))
+    url = re.fullmatch(_URL_PARTS, text)
     if url is None:  # what stands in place of the host and port may be a password
         return f"{scheme[0]}…"
     server, kind, target, options = url.groups()
@@ -93,7 +90,7 @@ def redact_command_or_url(text: str) -> str:
 
 def redact_command(text: str) -> str:
     """Return a command line up to the end of its program, with `…` in place of any arguments."""
-    program = _PROGRAM.findall(text)[0]
+    program = re.findall(_PROGRAM, text)[0]
     return redact_to_hosts(program) + (" …" if text.removeprefix(program).strip() else "")
 
 
@@ -136,8 +133,8 @@ def redact_to_hosts_for_fingerprint(text: str) -> str:
 
 
 def _cut_paths(text: str) -> str:
-    text = _FROM_HEADER_ON.sub("header=…", text)
-    return _BARE.sub(r"\1/…", _PATH.sub(r"\1\2/…", text))
+    text = re.sub(_FROM_HEADER_ON, "header=…", text)
+    return re.sub(_BARE, r"\1/…", re.sub(_PATH, r"\1\2/…", text))
 
 
 def register_secret(secret: str) -> None:
@@ -155,11 +152,13 @@ def redact_secrets(text: str) -> str:
 
 
 def _redact_patterns(text: str) -> str:
-    text = _CLUSTER_SECRET.sub(r"\1…", text)
+    text = re.sub(_CLUSTER_SECRET, r"\1…", text)
     url, mark, options = text.partition("#")
-    text = url + _CHECK_HEADER.sub(r"\1…", mark + options)
-    text = _SINK_HEADER.sub(r"\1…", _URL.sub(_redact_url, text))
-    return _VARIABLE.sub(r"\1…", _OPTION.sub(r"\1…", _HEADER.sub(r"\1…", text)))
+    text = url + re.sub(_CHECK_HEADER, r"\1…", mark + options)
+    text = re.sub(_URL, _redact_url, text)
+    for pattern in (_SINK_HEADER, _HEADER, _OPTION, _VARIABLE):
+        text = re.sub(pattern, r"\1…", text)
+    return text
 
 
 def _redact_url(url: re.Match[str]) -> str:
@@ -167,9 +166,9 @@ def _redact_url(url: re.Match[str]) -> str:
     scheme, user, rest, query = url.groups("")
     sink = COLLECTOR_SCHEMES.get(scheme.removesuffix("://"))
     if sink is None or sink.options_mark != "?":  # otherwise the query holds gossipd's own options
-        query = query[:1] + _QUERY_VALUE.sub("…", query[1:])
+        query = query[:1] + re.sub(_QUERY_VALUE, "…", query[1:])
     if sink is None or sink.has_secret_path:
-        rest = _KEY.sub("…", rest)  # chat webhooks have their token in the path
+        rest = re.sub(_KEY, "…", rest)  # chat webhooks have their token in the path
     return f"{scheme}{user and '…@'}{rest}{query}"
 
 

@@ -24,19 +24,18 @@ from gossip.common.util.text_file import SETTINGS_MAX
 from gossip.core.redaction import register_secret
 from gossip.core.text import format_size, printable
 
-_REFERENCE: Final = re.compile(
-    r"\$\$\{|\$\{(?:(?P<literal>literal:)?(?P<name>[A-Za-z_]\w*)"
-    r"(?::-(?P<default>(?:\$\{[^{}]*\}|[^{}])*)|:\?(?P<message>[^{}]*))?\})?",
-    re.ASCII,
+_REFERENCE: Final = (
+    r"(?a)\$\$\{|\$\{(?:(?P<literal>literal:)?(?P<name>[A-Za-z_]\w*)"
+    r"(?::-(?P<default>(?:\$\{[^{}]*\}|[^{}])*)|:\?(?P<message>[^{}]*))?\})?"
 )
-_UNBRACED: Final = re.compile(r"(?<!\$)\$(?P<name>[A-Za-z_]\w{0,99})", re.ASCII)
+_UNBRACED: Final = r"(?a)(?<!\$)\$(?P<name>[A-Za-z_]\w{0,99})"
 # Traefik's tags hold the password hashes of htpasswd, and references to the groups of a regular expression.
-_PASSWORD_HASH: Final = re.compile(r"\$(?:apr1|[156]|2[abxy])\$[\w$./=]+")
+_PASSWORD_HASH: Final = r"\$(?:apr1|[156]|2[abxy])\$[\w$./=]+"
 _GROUP_REFERENCE: Final = re.compile(r"\$\{[0-9]+\}")
-_HOME_IN_PATH: Final = re.compile(r"(?<![^\s,;:=/])\$HOME(?![^/])")  # `util.paths` expands it
+_HOME_IN_PATH: Final = r"(?<![^\s,;:=/])\$HOME(?![^/])"  # `util.paths` expands it
 _PLAIN_TEXT_SETTINGS: Final = ("tags.", "services.", "node.name", "log.fields")
-_SECRET_NAME: Final = re.compile(
-    r"(?!.*_(?:FILE|PATH|DIR|DIRECTORY)$).*(?:TOKEN|SECRET|PASS|KEY|AUTH|CREDENTIAL|WEBHOOK)", re.IGNORECASE
+_SECRET_NAME: Final = (
+    r"(?i)(?!.*_(?:FILE|PATH|DIR|DIRECTORY)$).*(?:TOKEN|SECRET|PASS|KEY|AUTH|CREDENTIAL|WEBHOOK)"
 )
 _SECRET_MIN_CHARS: Final = 6  # hiding every occurrence of a shorter text would garble messages
 _MESSAGE_MAX_CHARS: Final = 200
@@ -47,26 +46,26 @@ ACCESS_LISTS: Final = ("gossip.allow", "tls.secret")
 _NEVER_EMPTY_BY_ACCIDENT: Final = ("gossip.allow", "tls.", "node.cluster", "node.data_dir", *_URL_SETTINGS)
 _ESCAPE_HINT: Final = "for a literal ${, write $${"
 _COMMAND_SETTINGS: Final = ("notify.urls", "checks.")
-_COMMAND: Final = re.compile(r"(?:^\W*|[,;\s])exec:", re.IGNORECASE)  # a command runs to the string's end
+_COMMAND: Final = r"(?i)(?:^\W*|[,;\s])exec:"  # a command runs to the string's end
 _PLACEHOLDER: Final = "x"
 _SEPARATORS: Final = ",; \t\n"  # one string may hold several URLs
 _FILE: Final = r"file:|[~.]?/"
 _ITEM_START: Final = rf"[\w+]{{1,20}}://|std(?:out|err)\b|exec:|{_FILE}"
 # A space ends a URL, except at the start of a header's value, as in `header=Authorization:Bearer ${TOKEN}`.
 _HEADER_START: Final = rf"(?<=[?&#]header=)[\w-]++: *+(?:[A-Za-z]++ ++)?(?!{_ITEM_START})"
-_URL_PARTS: Final = re.compile(
+_URL_PARTS: Final = (
     rf"(?<![^{_SEPARATORS}])(?:{_FILE})[^,;]*"  # matched only so that it is skipped
     r"|(?::/{1,2}|^)(?P<credentials>[^/?#\s]*)@"
     rf"|[?&#][^=?&#\s]*=(?P<option>(?:{_HEADER_START})?(?:(?![,;](?:{_ITEM_START}))[^&#\s])*)"
 )
 _DELIMITERS: Final = {"credentials": re.compile(r"[/?#\[\]\s]"), "option": re.compile(r"[&#\s]")}
 # No encoder escapes a letter or a digit, so `%41` is no sign of encoding.
-_NEEDED_ESCAPE: Final = re.compile(r"%(?!3[0-9]|[46][1-9a-f]|[57][0-9a])[0-9a-f]{2}", re.IGNORECASE)
+_NEEDED_ESCAPE: Final = r"(?i)%(?!3[0-9]|[46][1-9a-f]|[57][0-9a])[0-9a-f]{2}"
 
 
 def has_reference(text: str) -> bool:
     """Return whether `text` refers to a variable."""
-    return any(found["name"] for found in _REFERENCE.finditer(text))
+    return any(found["name"] for found in re.finditer(_REFERENCE, text))
 
 
 def find_unexpanded_in_option(key: str, value: object) -> Iterator[str]:
@@ -83,10 +82,10 @@ def _find_unbraced(key: str, text: str) -> Iterator[str]:
 
     In a URL, an unset name is replaced by `NAME`, because it may be part of a password.
     """
-    text = _PASSWORD_HASH.sub("", text)
+    text = re.sub(_PASSWORD_HASH, "", text)
     if not key.startswith(_PLAIN_TEXT_SETTINGS):
-        text = _HOME_IN_PATH.sub("~", text)
-    for found in _UNBRACED.finditer(text):
+        text = re.sub(_HOME_IN_PATH, "~", text)
+    for found in re.finditer(_UNBRACED, text):
         name = found["name"]
         if name in os.environ:
             yield name
@@ -103,7 +102,7 @@ def _find_command(key: str, text: str) -> int:
     """Return where a command begins in a value of the setting `key`, or else the value's length."""
     if key == "hooks.run":
         return 0
-    command = _COMMAND.search(text) if key.startswith(_COMMAND_SETTINGS) else None
+    command = re.search(_COMMAND, text) if key.startswith(_COMMAND_SETTINGS) else None
     return command.start() if command else len(text)
 
 
@@ -150,7 +149,7 @@ class Expansion:
     @property
     def has_secret(self) -> bool:
         """Whether a variable's name, such as API_TOKEN, or its place in a URL suggests a secret."""
-        return bool(self.secrets) or any(map(_SECRET_NAME.match, self.names))
+        return bool(self.secrets) or any(re.match(_SECRET_NAME, name) for name in self.names)
 
     def _expand(self, value: object) -> object:
         is_url = _is_url(self._key)
@@ -196,7 +195,7 @@ class Expansion:
     def _render_text(self, pieces: Sequence[str | Variable]) -> Iterator[str]:
         """Yield the text of each piece, and record the secrets among them."""
         for piece in pieces:
-            if isinstance(piece, Variable) and _SECRET_NAME.match(piece.name):
+            if isinstance(piece, Variable) and re.match(_SECRET_NAME, piece.name):
                 self.secrets.append(piece.value)
             yield piece if isinstance(piece, str) else piece.value
 
@@ -210,7 +209,7 @@ class Expansion:
             forms = [piece.variable.value, piece.text, *([unquote(piece.text)] if piece.was_encoded else [])]
             if piece.is_data:
                 self.secrets += forms
-            if _SECRET_NAME.match(name) and (piece.is_data or "://" not in piece.text):
+            if re.match(_SECRET_NAME, name) and (piece.is_data or "://" not in piece.text):
                 hide_secrets(forms)
             if piece.was_encoded:
                 self.warnings.append(
@@ -222,7 +221,7 @@ class Expansion:
     def _resolve_references(self, text: str) -> Iterator[str | Variable]:
         """Split `text` into plain text and the values of its variables. Ends when `room` is used up."""
         position = 0
-        for found in _REFERENCE.finditer(text):
+        for found in re.finditer(_REFERENCE, text):
             if self.room < 0:
                 return
             yield text[position : found.start()]
@@ -305,7 +304,7 @@ def insert_into_url(pieces: Sequence[str | Variable]) -> Iterator[str | Insertio
             outline += piece.value if _begins_item(piece, outline[-1:]) else _PLACEHOLDER
     part_by_offset = {
         offset: found.lastgroup
-        for found in _URL_PARTS.finditer(outline)
+        for found in re.finditer(_URL_PARTS, outline)
         if found.lastgroup
         for offset in range(*found.span(found.lastgroup))
     }
@@ -328,7 +327,7 @@ def _encode_value(variable: Variable, part: str) -> Insertion:
     value = variable.value.rstrip("\r\n")
     if not part:
         return Insertion(variable, value)
-    if not variable.is_literal and _NEEDED_ESCAPE.search(value) and not _DELIMITERS[part].search(value):
+    if not variable.is_literal and re.search(_NEEDED_ESCAPE, value) and not _DELIMITERS[part].search(value):
         return Insertion(variable, value, is_data=True, was_encoded=True)
     # The colon stays, because one variable may hold `user:password`.
     text = quote(value, safe=":/" if part == "option" else ":", errors="surrogateescape")
