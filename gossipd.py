@@ -1,8 +1,5 @@
 #!/usr/bin/env python3
-"""gossipd: cluster membership and service discovery. Run `python gossipd.py --help` for the options.
-
-This is the only module that applies gevent's monkey patches.
-"""
+"""gossipd: cluster membership and service discovery. Run `python gossipd.py --help` for the options."""
 
 import os
 import signal
@@ -16,13 +13,6 @@ assert _spec is not None and _spec.loader is not None
 preflight = module_from_spec(_spec)
 _spec.loader.exec_module(preflight)
 preflight.check_environment()
-
-
-def patch() -> None:
-    """Apply gevent's monkey patches, so that blocking calls yield to other greenlets."""
-    from gevent import monkey
-
-    monkey.patch_all()
 
 
 def run() -> int:
@@ -43,7 +33,7 @@ def run() -> int:
 
     restore_standard_ssl()
     with preflight.explain_missing_package():
-        status = main(sys.argv[1:], patch)
+        status = main(sys.argv[1:])
     flush_output()  # the terminal may have been closed meanwhile
     return status
 

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 def defer_interrupt() -> Iterator[None]:
     """Block SIGINT in this thread; a signal that arrives meanwhile is handled when the block ends.
 
-    msgspec can crash if its import is interrupted, and Python can hang at exit if gevent's patching is.
+    msgspec can crash if its import is interrupted.
     """
     before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
     try:

@@ -1,7 +1,7 @@
 """The command line: dispatch a subcommand, or else run a node.
 
-`gossip.common.usage.subcommands` is the table of subcommands. Only the chosen one is imported: `call` must
-start quickly, and modules that block must be imported after gevent's monkey patches.
+`gossip.common.usage.subcommands` is the table of subcommands. Only the chosen one is imported, because `call`
+must start quickly.
 
 Exit statuses:
 
@@ -17,64 +17,49 @@ import gc
 import signal
 import sys
 from collections.abc import Callable, Sequence
-from functools import partial
 from pkgutil import resolve_name
 
 from gossip.cli.interrupts import accept_sigterm, defer_interrupt
 from gossip.cli.node import is_legacy_invocation, parse_node_arguments, run_node
+from gossip.common.config.errors import ConfigError
 from gossip.common.usage.command_names import FREE_TEXT_COMMANDS, PROMPT_COMMANDS, is_shell_command
-from gossip.common.usage.subcommands import CLI_SUBCOMMANDS, SUBCOMMANDS, Needs
+from gossip.common.usage.subcommands import CLI_SUBCOMMANDS, SUBCOMMANDS
 from gossip.common.util.lifeline import STOP_SIGNALS
 from gossip.common.util.terminal import print_error
 
 
-def main(argv: Sequence[str], patch: Callable[[], None] = lambda: None) -> int:
+def main(argv: Sequence[str]) -> int:
     """Run the command in `argv` (without the program's name) and return the exit status.
 
-    `patch` applies gevent's monkey patches; it is called first if the command needs gevent. `--help` and
-    invalid arguments raise SystemExit.
+    `--help` and invalid arguments raise SystemExit.
     """
     try:
-        return _dispatch(_normalize_argv(argv), patch)
+        return _dispatch(_normalize_argv(argv))
+    except ConfigError as error:
+        for problem in error.problems:
+            print_error(problem)
+        return error.exit_status
     except KeyboardInterrupt:  # during startup, or when the user does not wait for the shutdown
         print_error("interrupted")
         return 130
 
 
-def _dispatch(argv: Sequence[str], patch: Callable[[], None]) -> int:
+def _dispatch(argv: Sequence[str]) -> int:
     """Import and run the subcommand that `argv` names, or else a node. Return the exit status."""
-    # Collect less often, already during the imports. A larger middle generation would pause a busy node.
-    gc.set_threshold(10_000, 1, 60)
+    gc.set_threshold(10_000, 10, 60)  # collect less often, already during the imports
     command = SUBCOMMANDS.get(argv[0]) if argv else None
     if command is None or not command.entry_point:
         accept_sigterm()
         args = parse_node_arguments(argv)
         if args.embedded is not None:
             signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)  # see `process/parent.py`
-        with defer_interrupt():
-            patch()
-        return _report_config_errors(partial(run_node, args))
+        return run_node(args)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGUSR1})  # `gossipd.py` blocks both, for nodes
     if command.ends_on_hangup:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP})
     with defer_interrupt():
-        if command.needs is Needs.GEVENT:
-            patch()
-        run: Callable[[], int] = partial(resolve_name(command.entry_point), argv[1:])
-    return run() if command.needs is Needs.NOTHING else _report_config_errors(run)
-
-
-def _report_config_errors(run: Callable[[], int]) -> int:
-    """Return the exit status of `run`, or print each problem of its ConfigError and return that status."""
-    with defer_interrupt():
-        from gossip.common.config.loader import ConfigError
-
-    try:
-        return run()
-    except ConfigError as error:
-        for problem in error.problems:
-            print_error(problem)
-        return error.exit_status
+        run: Callable[[Sequence[str]], int] = resolve_name(command.entry_point)
+    return run(argv[1:])
 
 
 def _normalize_argv(argv: Sequence[str]) -> Sequence[str]:

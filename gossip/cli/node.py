@@ -1,7 +1,6 @@
 """The arguments that start a node: parse them, turn them into settings and run the node.
 
-This module is imported before gevent's monkey patches, so that `--help` is quick. Modules that block must be
-imported after the patches, so most imports here are deferred.
+Every command imports this module. Most imports here are deferred, so that `--help` and `call` are quick.
 """
 
 import argparse
@@ -12,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from gossip.cli.interrupts import defer_interrupt
+from gossip.common.config.errors import ConfigError
 from gossip.common.usage.arguments import CommandLineParser, print_warnings
 from gossip.common.usage.command_names import PROMPT_COMMANDS, is_shell_command
 from gossip.common.usage.subcommands import SUBCOMMANDS, group_subcommands
@@ -204,7 +204,6 @@ def _refuse_unsecured_start(settings: Settings, files: Sequence[str]) -> None:
 
     A package has the original settings files, not the edited ones of the clone that it was built from.
     """
-    from gossip.common.config.errors import ConfigError
     from gossip.common.config.lint import find_omitted_security
 
     if omitted := find_omitted_security(files):

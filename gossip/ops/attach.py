@@ -11,10 +11,11 @@ import signal
 import sys
 from collections.abc import Sequence
 
+import gevent
 from msgspec.structs import replace
 
 from gossip.common.config.loader import PartialConfigError, default_file_path, load_settings
-from gossip.common.control.client import ControlClient, open_client
+from gossip.common.control.client import ControlClient
 from gossip.common.control.progress import progress_note
 from gossip.common.control.sockets import SocketError
 from gossip.common.usage.arguments import CommandLineParser
@@ -75,10 +76,8 @@ def _adopt_shell_settings(client: ControlClient, defaults: ShellSettings) -> She
 
 def _open_shell(target: str | None, only: str = "") -> int:
     """Connect to the node `target` and run a prompt on it, or just the command `only`; return the status."""
-    import gevent
-
     from gossip.features.shell.prompt import Prompt
-    from gossip.features.shell.remote import RemoteShell
+    from gossip.features.shell.remote import RemoteShell, open_gevent_client
 
     try:
         defaults = load_settings(default_file_path()).shell
@@ -86,7 +85,7 @@ def _open_shell(target: str | None, only: str = "") -> int:
         defaults = error.settings.shell
     try:
         with progress_note(lambda: f"waiting for {target or 'the node'} to respond"):
-            client = open_client(target, only_reads=bool(only))
+            client = open_gevent_client(target, only_reads=bool(only))
             settings = _adopt_shell_settings(client, defaults)
     except SocketError as error:
         return report_socket_error(error)

@@ -6,7 +6,6 @@ would delay the exit by the seconds that a TCP confirmation takes.
 """
 
 import os
-import socket
 import stat
 import sys
 from collections.abc import Sequence
@@ -14,6 +13,7 @@ from contextlib import closing, suppress
 from typing import Final
 
 import gevent
+from gevent import socket
 from msgspec.structs import replace
 
 from gossip.common.config.sinks import Sink, list_sinks

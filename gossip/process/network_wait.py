@@ -2,11 +2,12 @@
 
 import os
 import signal
-import socket
 import sys
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+
+from gevent import sleep, socket
 
 from gossip.common.addressing import own_address
 from gossip.common.addressing.listen import Addresses, ListenRule
@@ -65,7 +66,7 @@ def _wait(message: str, is_over: Callable[[], bool], is_cancelled: Callable[[], 
                 sys.exit(0)
             if "NOTIFY_SOCKET" in os.environ and time.monotonic() >= deadline:
                 sys.exit(1)
-            time.sleep(_POLL_S)
+            sleep(_POLL_S)
     finally:
         signal.signal(signal.SIGTERM, previous)
 

@@ -29,6 +29,7 @@ from gossip.common.config.sinks import needs_spool
 from gossip.common.util.disk import limit_disk_waits
 from gossip.common.util.lifeline import ALL_IPS, ANY_IP, ANY_PORT, ProgramState
 from gossip.common.util.program import program_command
+from gossip.common.util.running_node import running_node
 from gossip.common.util.system import raise_open_files_limit
 from gossip.common.util.terminal import print_error, print_lines_to
 from gossip.common.util.termination import limit_grace_periods
@@ -205,6 +206,7 @@ def run_daemons(
         # The nodes shut down first, so that the servers can answer "it is stopping" until the end.
         opened.callback(_shut_down, started)
         gc.freeze()  # later collections skip the objects created at start-up
+        gc.set_threshold(10_000, 1, 60)  # a larger middle generation would pause a busy node
         _warn_about_overrides(first, log)
         _warn_about_security(first, settings, log, file)
         sink_status = _start_log_shipping(first, log, router)
@@ -402,6 +404,7 @@ def _start_daemons(
 
     Each started node is appended to `started`, and is shut down with `opened`, even after a StartError.
     """
+    opened.enter_context(running_node())
     opened.enter_context(daemons[0].supervisor.reporting_crashes())
     opened.callback(limit_grace_periods, math.inf)
     opened.callback(_shut_down, started)  # in case a later step fails

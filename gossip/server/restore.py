@@ -6,10 +6,11 @@ The rules of a claim are in `claimant.py`, which a node without a data directory
 import hashlib
 import os
 import re
-import socket
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+from gevent import socket
 
 from gossip.core.origin import Origin
 from gossip.core.settings import NodeSettings, Settings

@@ -34,8 +34,8 @@ MODULES = {
     "gossip.common.usage": "arguments command_names selector subcommands",
     "gossip.common.util": """
         atomic_file disk exhaustion folding formatting journal lifeline manifest
-        password_redaction paths program python_settings slices standard_ssl system tables terminal
-        termination text_file toml_file typos
+        password_redaction paths program python_settings running_node slices standard_ssl system tables
+        terminal termination text_file toml_file typos
     """,
     "gossip.core": """
         adversarial_node backoff bounded_dict cause_limit cluster_move effects events fallback_events host
@@ -113,7 +113,7 @@ def test_the_list_names_only_what_a_plain_node_imports(imported: set[str]) -> No
 
 
 def test_a_plain_node_imports_only_the_listed_libraries(imported: set[str], tmp_path: Path) -> None:
-    with_libraries = list_imports(tmp_path, f"gossipd.patch(); import {', '.join(LIBRARIES)}")
+    with_libraries = list_imports(tmp_path, f"import {', '.join(LIBRARIES)}")
     allowed = {"gossip", *sys.stdlib_module_names, *with_libraries}
     packages = {name.partition(".")[0] for name in imported if not name.startswith("_")}
     unlisted = sorted(packages - allowed)

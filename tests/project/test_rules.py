@@ -318,23 +318,11 @@ def test_the_simulator_reads_no_clock_and_draws_from_its_seed() -> None:
                 )
 
 
-def test_only_the_entry_point_patches() -> None:
+def test_nothing_is_monkey_patched() -> None:
     for path in SOURCES:
-        if path.name == "gossipd.py":
-            continue
         for node in nodes_of(path):
-            if isinstance(node, ast.Attribute):
-                assert not node.attr.startswith("patch_"), (
-                    f"{path}:{node.lineno}: gossipd.py alone patches; import what you need from gevent"
-                )
-
-
-def test_no_blocking_module_is_imported_before_the_patch() -> None:
-    """Its importer could keep a reference to an unpatched function, which would block all greenlets."""
-    command = [sys.executable, "-S", "-c", "import gossip.cli.main, sys; print(*sys.modules)"]
-    imported = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout.split()
-    waiting = {"select", "selectors", "socket", "ssl", "subprocess", "threading", "queue"}
-    assert "gossip.cli.main" in imported and not waiting & set(imported)
+            name = getattr(node, "attr", None) or getattr(node, "id", "")
+            assert not name.startswith("patch_"), f"{path}:{node.lineno}: import what you need from gevent"
 
 
 # Their output goes through a pipe to another program.

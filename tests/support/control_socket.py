@@ -8,12 +8,10 @@ from pathlib import Path
 from typing import Any
 
 from gevent import socket
-from gevent.event import Event as Flag
 
-from gossip.common.control.client import ControlClient
 from gossip.common.control.sockets import connect, listen_at
 from gossip.core.settings import ControlSettings, LiveSettings, Settings
-from gossip.features.shell.remote import RemoteShell
+from gossip.features.shell.remote import GeventControlClient, RemoteShell
 from gossip.server.api import JoinState
 from gossip.server.control.server import ControlServer
 from tests.support.fake_node import FakeNodeApi
@@ -91,14 +89,8 @@ class RawControlClient:
         self.sock.close()
 
 
-class GeventControlClient(ControlClient):
-    """A control client that waits cooperatively, as it does after gevent's monkey patching."""
-
-    make_event = staticmethod(Flag)
-
-
 def to_gevent_socket(sock: native.socket) -> socket.socket:
-    """Convert a socket to a gevent socket, because the tests do not monkey-patch."""
+    """Convert a socket to a gevent socket."""
     return socket.socket(fileno=sock.detach())
 
 

@@ -10,16 +10,13 @@ from typing import Any
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
+from gevent.threadpool import ThreadPool
+
 import gossipd
+from gossip.server.net import resolver
+from gossip.server.net.tls import certificate_hosts
 
-gossipd.patch()
-
-from gevent.threadpool import ThreadPool  # noqa: E402
-
-from gossip.server.net import resolver  # noqa: E402
-from gossip.server.net.tls import certificate_hosts  # noqa: E402
-
-look_up: Any = resolver._getaddrinfo
+look_up: Any = resolver.getaddrinfo
 spawn = ThreadPool.spawn
 
 
@@ -46,7 +43,7 @@ def in_thread(pool: ThreadPool, *call: Any) -> Any:
     return spawn(pool, *call)
 
 
-resolver._getaddrinfo = getaddrinfo
+resolver.getaddrinfo = getaddrinfo
 ThreadPool.spawn = in_thread
 certificate_hosts._CACHE_TTL_S = 0.3
 sys.exit(gossipd.run())

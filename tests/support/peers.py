@@ -1,7 +1,7 @@
 """Fake peers and clients for loopback tests: blocking sockets in real threads, while gevent runs the main
 one.
 
-Nothing is monkey-patched. Tests wait by polling, with a deadline.
+Tests wait by polling, with a deadline.
 """
 
 import contextlib

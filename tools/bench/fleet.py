@@ -95,17 +95,13 @@ _PAGES = ("/members", "/sd", "/metrics", "/page/machines")
 _INSTRUMENTED_NODE = """
 import sys
 import gossipd
-from gossip.cli.main import main
-def patch():
-    gossipd.patch()
-    from tools.bench.fleet import record_stalls
-    record_stalls(file)
-    from gossip.core.membership.lifecycle import Membership
-    Membership.restore_member = lambda self, *member: self.table.add(*member)  # no probe could confirm them
-    from gossip.core.dissemination.completeness import Completeness
-    Completeness.find_awaited = lambda *_: None
-file = sys.argv.pop(1)
-sys.exit(main(sys.argv[1:], patch))
+from gossip.core.dissemination.completeness import Completeness
+from gossip.core.membership.lifecycle import Membership
+from tools.bench.fleet import record_stalls
+record_stalls(sys.argv.pop(1))
+Membership.restore_member = lambda self, *member: self.table.add(*member)  # no probe could confirm them
+Completeness.find_awaited = lambda *_: None
+sys.exit(gossipd.run())
 """
 
 

@@ -16,6 +16,7 @@ from itertools import takewhile, tee
 from typing import NamedTuple
 
 from gossip.common.addressing import ipv6_addresses
+from gossip.common.util.running_node import join_thread
 from gossip.core.wire.address import (
     AddressError,
     is_loopback,
@@ -72,8 +73,9 @@ def find_source_ip_within(
         lookups = threading.Thread(
             target=lambda: found.append(find_source_ip(remaining)), name="gossip names", daemon=True
         )
-        lookups.start()
-        lookups.join(timeout_s)
+        with suppress(RuntimeError):  # no thread can be started
+            lookups.start()
+            join_thread(lookups, timeout_s)
         if found:
             return found[0]
         has_timed_out = True

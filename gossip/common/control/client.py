@@ -125,7 +125,7 @@ class ControlClient:
         self._response_timeout_s = response_timeout_s
         self._lines: list[bytearray] = []  # complete lines, in reverse order
         self._partial_line = bytearray()
-        self._send_lock = threading.Lock()
+        self._send_lock = self.make_lock()
         self._ids = count(1)
         self._pending: dict[int, PendingRequest] = {}  # in the order of the requests
         self.disconnected = self.make_event()
@@ -165,6 +165,11 @@ class ControlClient:
     def make_event() -> Any:
         """Create the event on which callers wait for the reader. Subclasses may return a gevent event."""
         return threading.Event()
+
+    @staticmethod
+    def make_lock() -> Any:
+        """Create the lock that a sender holds while it waits. Subclasses may return a gevent lock."""
+        return threading.Lock()
 
     def send(self, **request: object) -> None:
         """Send one message without waiting for a response. Safe to call from several threads.

@@ -3,8 +3,7 @@
 By default a socket is named after its node's address and lies in a directory private to the user. Only its
 owner can open it, except that the system service's socket is also open to the service's group.
 
-Blocking calls use the standard library rather than gevent. `call` must start fast, and in nodes and `attach`
-gevent has patched the standard library anyway.
+These are standard, blocking sockets, because `call` must start fast and the library does without gevent.
 """
 
 import errno

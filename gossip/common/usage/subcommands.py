@@ -5,18 +5,9 @@ so reading the table imports no command.
 """
 
 from collections.abc import Mapping
-from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from gossip.common.usage.command_names import READ_ONLY_COMMANDS
-
-
-class Needs(Enum):
-    """What the command line prepares before it runs a subcommand."""
-
-    NOTHING = auto()  # starts quickly, without gevent or the settings
-    SETTINGS = auto()  # may raise ConfigError; runs without gevent, because it needs real threads
-    GEVENT = auto()  # may raise ConfigError; runs after gevent's monkey patches
 
 
 class Subcommand(NamedTuple):
@@ -31,7 +22,6 @@ class Subcommand(NamedTuple):
     group: str
     summary: str
     entry_point: str = ""
-    needs: Needs = Needs.NOTHING
     ends_on_hangup: bool = False
 
 
@@ -49,12 +39,9 @@ _TABLE = (
         _INSPECT,
         "show the cluster live, in full screen",
         "gossip.ops.attach:run_watch",
-        Needs.GEVENT,
         ends_on_hangup=True,
     ),
-    Subcommand(
-        "doctor", _INSPECT, "diagnose a node and suggest fixes", "gossip.cli.node:run_doctor", Needs.GEVENT
-    ),
+    Subcommand("doctor", _INSPECT, "diagnose a node and suggest fixes", "gossip.cli.node:run_doctor"),
     Subcommand(
         "settings",
         _INSPECT,
@@ -69,12 +56,7 @@ _TABLE = (
         "gossip.cli.reference:print_files",
     ),
     Subcommand(
-        "attach",
-        _RUN,
-        "open a shell on a running node",
-        "gossip.ops.attach:run_attach",
-        Needs.GEVENT,
-        ends_on_hangup=True,
+        "attach", _RUN, "open a shell on a running node", "gossip.ops.attach:run_attach", ends_on_hangup=True
     ),
     Subcommand(
         "call",
@@ -101,65 +83,41 @@ _TABLE = (
         _DEPLOY,
         "install a node as a service, locally or over ssh",
         "gossip.ops.deploy.install_command:install",
-        Needs.SETTINGS,
     ),
+    Subcommand("uninstall", _DEPLOY, "remove the service", "gossip.ops.deploy.install_command:uninstall"),
     Subcommand(
-        "uninstall",
-        _DEPLOY,
-        "remove the service",
-        "gossip.ops.deploy.install_command:uninstall",
-        Needs.SETTINGS,
-    ),
-    Subcommand(
-        "secret",
-        _DEPLOY,
-        "generate or rotate the cluster secret",
-        "gossip.ops.deploy.secret_commands:secret",
-        Needs.SETTINGS,
+        "secret", _DEPLOY, "generate or rotate the cluster secret", "gossip.ops.deploy.secret_commands:secret"
     ),
     Subcommand(
         "pass",
         _DEPLOY,
         "issue a pass, with which a node joins without the secret",
         "gossip.ops.deploy.secret_commands:issue_pass",
-        Needs.GEVENT,
     ),
     Subcommand(
         "roll",
         _DEPLOY,
         "run a command on one drained host at a time (rolling deploy)",
         "gossip.ops.deploy.roll:roll",
-        Needs.SETTINGS,
     ),
     Subcommand(
         "inventory",
         _DEPLOY,
         "print the members as an Ansible inventory",
         "gossip.ops.deploy.inventory:inventory",
-        Needs.SETTINGS,
     ),
     Subcommand(
-        "notify",
-        _DEPLOY,
-        "send a test alert to every receiver (with --test)",
-        "gossip.cli.node:run_notify",
-        Needs.GEVENT,
+        "notify", _DEPLOY, "send a test alert to every receiver (with --test)", "gossip.cli.node:run_notify"
     ),
-    Subcommand("demo", _LEARN, "run a whole cluster in one process", "gossip.cli.demo:main", Needs.GEVENT),
+    Subcommand("demo", _LEARN, "run a whole cluster in one process", "gossip.cli.demo:main"),
     Subcommand(
-        "load",
-        _LEARN,
-        "load-test a running node",
-        "gossip.lab.load.command:main",
-        Needs.GEVENT,
-        ends_on_hangup=True,
+        "load", _LEARN, "load-test a running node", "gossip.lab.load.command:main", ends_on_hangup=True
     ),
     Subcommand(
         "sim",
         _LEARN,
         "simulate a cluster with faults and malicious members",
         "gossip.lab.sim.command:main",
-        Needs.SETTINGS,
         ends_on_hangup=True,
     ),
     Subcommand(
@@ -167,7 +125,6 @@ _TABLE = (
         _LEARN,
         "replay logs or a simulation in a browser",
         "gossip.lab.replay.command:main",
-        Needs.GEVENT,
         ends_on_hangup=True,
     ),
     Subcommand(
@@ -175,7 +132,6 @@ _TABLE = (
         _LEARN,
         "show in a browser how gossip works and how a lie spreads",
         "gossip.lab.demo.lesson:main",
-        Needs.GEVENT,
         ends_on_hangup=True,
     ),
 )

@@ -4,6 +4,7 @@ Each program starts through `posix_spawn` in its own session, with the signal ha
 that it would get from a shell. Pass its output through `redact_passwords` before logging or sending it.
 """
 
+import _thread
 import errno
 import os
 import resource
@@ -16,7 +17,6 @@ from functools import cache, partial
 import gevent
 from gevent import Timeout, get_hub
 from gevent.event import AsyncResult
-from gevent.monkey import get_original
 from gevent.os import nb_read
 
 from gossip.common.util.exhaustion import exhausted_resource
@@ -30,10 +30,6 @@ _START_RETRIES_S = (0.001, 0.01, 0.05)
 _BAD_SCRIPT = "its interpreter is missing, or it has Windows line ends"
 _CHUNK_BYTES = 65_536
 _USUAL_DESCRIPTORS = 256
-_posix_spawnp = get_original("os", "posix_spawnp")  # gevent's version would also watch the child
-_close = get_original("os", "close")  # gevent defers closing, which would delay a program's EOF
-_allocate_lock = get_original("_thread", "allocate_lock")
-_start_new_thread = get_original("_thread", "start_new_thread")
 # Python ignores the first two, and a script's `&` the others. Children would inherit that.
 _RESET_SIGNALS = (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT, signal.SIGQUIT)
 
@@ -107,7 +103,7 @@ def run_program(
     finally:
         if is_aborted:
             last_run.kill(program[0], pid, ended.ready)
-        _close(write_fd)
+        os.close(write_fd)
         reader.kill()
         with suppress(BlockingIOError):
             output += os.read(read_fd, _CHUNK_BYTES)  # output that the reader has not seen yet
@@ -141,10 +137,10 @@ def _wait_for_file(name: str, last_run: StuckRun, timeout_s: float) -> bool:
 
     The thread is not from a pool, whose idle threads would count against the limit on processes for ever.
     """
-    reading = _allocate_lock()
+    reading = _thread.allocate_lock()
     reading.acquire()
     try:
-        _start_new_thread(_read_first_byte, (name, reading.release))
+        _thread.start_new_thread(_read_first_byte, (name, reading.release))
     except RuntimeError:  # no thread can be started
         return True
     if reading.acquire(timeout=_READ_POLL_S):
@@ -226,7 +222,7 @@ def _spawn(program: Sequence[str], environment: Mapping[str, str], stdin: bytes,
         os.set_blocking(stdin_write, False)
         os.write(stdin_write, stdin)  # fits the pipe buffer, so the program need not read it
         start = partial(
-            _posix_spawnp,
+            os.posix_spawnp,
             program[0],
             [*program],
             environment,
@@ -240,8 +236,8 @@ def _spawn(program: Sequence[str], environment: Mapping[str, str], stdin: bytes,
             pid = start(setpgroup=0)
         return pid
     finally:
-        _close(stdin_read)
-        _close(stdin_write)
+        os.close(stdin_read)
+        os.close(stdin_write)
 
 
 def _watch_exit(pid: int) -> AsyncResult[int]:

@@ -8,7 +8,6 @@ Only a running node, `doctor` and `follow` set the limit. A start waits, because
 
 import _thread
 import errno
-import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -61,13 +60,6 @@ def call_disk[T](path: str | Path, function: Callable[[], T], *, may_yield: bool
     return call.result
 
 
-def _get_unpatched(name: str) -> Any:
-    """Return a native function of `_thread`. This does not import gevent, which `follow` runs without."""
-    if monkey := sys.modules.get("gevent.monkey"):
-        return monkey.get_original("_thread", name)
-    return getattr(_thread, name)
-
-
 class _Call[T]:
     """One call in a native thread. It is listed in `_running` until it has a `result` or an `error`."""
 
@@ -82,11 +74,11 @@ class _Call[T]:
 
     def start(self) -> None:
         """Start the thread, and block all greenlets until it ends, for at most `_BLOCK_S`."""
-        unfinished = _get_unpatched("allocate_lock")()
+        unfinished = _thread.allocate_lock()
         unfinished.acquire()
         _running[self._path] = self
         try:
-            _get_unpatched("start_new_thread")(self._run, (unfinished.release,))
+            _thread.start_new_thread(self._run, (unfinished.release,))
         except RuntimeError:  # a host without threads to spare probably still has a working disk
             self._run(unfinished.release)
         unfinished.acquire(timeout=_BLOCK_S)

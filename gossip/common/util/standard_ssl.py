@@ -2,12 +2,9 @@
 
 pip-system-certs replaces `ssl.SSLContext` with truststore's class whenever Python starts. That class adds the
 system's CAs to every context, so any certificate from a public or company CA would pass for the cluster's.
-
-This module is imported before gevent's monkey patches, so it must not import `ssl`.
 """
 
 import sys
-import warnings
 
 _STANDARD_PACKAGES = ("gevent", "ssl", "_ssl", "builtins")
 
@@ -17,14 +14,12 @@ def restore_standard_ssl() -> None:
 
     This affects the whole process, so it is for gossipd's own programs and not for the library.
     """
-    if "ssl" not in sys.modules:
+    if "ssl" not in sys.modules:  # then nothing was injected, and most commands never need the module
         return
     for cls in sys.modules["ssl"].SSLContext.__mro__:  # pip has its own copy, and both may be injected
         vendor, package, _ = cls.__module__.partition("truststore")
         if extract := getattr(sys.modules.get(vendor + package), "extract_from_ssl", None):
             extract()
-            # gevent would warn that it cannot patch truststore's class, which is now unused.
-            warnings.filterwarnings("ignore", "Monkey-patching ssl after ssl has already been imported")
 
 
 def describe_replaced_ssl(context_class: type) -> str | None:

@@ -15,7 +15,6 @@ from time import monotonic
 from typing import Any, Final
 
 from gevent import socket
-from gevent.monkey import get_original
 
 # Only Linux has this option. The numeric options below mean something else on other systems.
 HAS_DEFER_ACCEPT: Final = hasattr(socket, "TCP_DEFER_ACCEPT")
@@ -25,7 +24,6 @@ _TCPI_MIN_RTT = slice(148, 152)  # in `struct tcp_info` of linux/tcp.h
 _SO_NWRITE = 0x1024  # sys/socket.h of macOS
 _FIONWRITE = 0x4004_6677  # sys/filio.h of FreeBSD
 _FILES_MACOS = 10_240  # macOS reports an infinite hard limit, but rejects more than OPEN_MAX
-_native_poll = get_original("select", "poll")  # gevent's version would switch greenlets
 
 
 def try_setsockopt(sock: Any, level: int, option: int, value: int) -> None:
@@ -90,7 +88,7 @@ def has_peer_closed(sock: Any) -> bool:
 
     Only Linux detects this at once. Other systems report it later.
     """
-    poller = _native_poll()
+    poller = select.poll()
     poller.register(sock.fileno(), _POLLRDHUP)
     return bool(poller.poll(0))
 

@@ -5,16 +5,18 @@ would declare the node dead. Such calls run in a native thread instead. The call
 thread, so a shell that cannot write produces no more output, and nothing piles up or is lost.
 """
 
+import asyncio
 import io
 import os
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from typing import Any, TextIO
 
 import gevent
 from gevent.event import Event as Flag
 from gevent.os import make_nonblocking, nb_read
+from gevent.selectors import GeventSelector
 
 from gossip.server.log.destinations import VerbatimDestination
 from gossip.server.log.worker_thread import WorkerThread
@@ -37,6 +39,11 @@ def call_in_thread[T](function: Callable[[], T], timeout_s: float | None = None)
             return thread.call(function)
     finally:
         thread.stop()
+
+
+def run_coroutine[T](coroutine: Coroutine[Any, Any, T]) -> T:
+    """Like `asyncio.run`, but the loop waits in gevent's hub, so that other greenlets run meanwhile."""
+    return asyncio.run(coroutine, loop_factory=lambda: asyncio.SelectorEventLoop(GeventSelector()))  # noqa: TID251
 
 
 @contextmanager

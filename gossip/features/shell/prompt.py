@@ -1,8 +1,7 @@
 """The interactive prompt, with notices printed above it and a status toolbar below.
 
-prompt_toolkit runs in the main greenlet. With gevent's patches, its asyncio loop waits in gevent's selector,
-so the node's greenlets keep running while the user types. Other greenlets may call only `Prompt.notify` and
-`Prompt.close`.
+prompt_toolkit runs in the main greenlet. Its asyncio loop waits in gevent's selector, so the node's
+greenlets keep running while the user types. Other greenlets may call only `Prompt.notify` and `Prompt.close`.
 
 Every write waits for the terminal in a `TerminalWriter`, so a stopped terminal pauses the shell but not the
 node. `notify` never writes: notices wait in a bounded queue.
@@ -41,7 +40,7 @@ from gossip.core.redaction import redact_secrets
 from gossip.core.settings import Settings, ShellSettings
 from gossip.core.text import is_encodable, isolate_rtl, printable
 from gossip.features.shell import output, redirection, terminal, toolkit
-from gossip.features.shell.blocking_io import TerminalWriter, open_wakeup_pipe
+from gossip.features.shell.blocking_io import TerminalWriter, open_wakeup_pipe, run_coroutine
 from gossip.features.shell.history import HistorySearch, HistorySuggestion, ShellHistory, open_history
 from gossip.features.shell.keys import MENU_ROWS, MenuCompleter, prompt_key_bindings, uses_vi_keys
 from gossip.features.shell.notice_queue import NoticeQueue, NoticeStream, add_timestamp
@@ -366,7 +365,7 @@ class Prompt:
         """
         self._active_session = session
         try:
-            return asyncio.run(self._read_input_async())
+            return run_coroutine(self._read_input_async())
         finally:
             self._print_notices()
 

@@ -13,17 +13,16 @@ import shlex
 import shutil
 import signal
 import stat
-import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
 from functools import partial
-from subprocess import Popen
 from typing import Any
 
 import gevent
 from gevent.event import Event as Flag
 from gevent.os import make_nonblocking, nb_write
+from gevent.subprocess import PIPE, Popen, TimeoutExpired
 from prompt_toolkit.input.vt100 import cooked_mode
 
 from gossip.common.util.termination import GRACE_S
@@ -69,7 +68,7 @@ def redirect_output(lines: Sequence[str], redirection: ParsedLine, *, hosts_node
 def _pipe_to_command(data: bytes, command: str, *, is_own_job: bool) -> int:
     """Run a shell command with `data` as its input, and return its status. An interrupt ends the command."""
     # Unbuffered, because closing a buffered pipe would wait for a command that has stopped reading.
-    start = partial(subprocess.Popen, ["sh", "-c", command], stdin=subprocess.PIPE, bufsize=0)
+    start = partial(Popen, ["sh", "-c", command], stdin=PIPE, bufsize=0)
     with start_foreground_job(start) if is_own_job else nullcontext(start()) as process:
         assert process.stdin is not None
         try:
@@ -77,11 +76,11 @@ def _pipe_to_command(data: bytes, command: str, *, is_own_job: bool) -> int:
                 make_nonblocking(pipe.fileno())
                 while data:
                     data = data[nb_write(pipe.fileno(), data) :]
-            return process.wait()
+            return int(process.wait())
         except KeyboardInterrupt:
             try:
                 process.terminate()
-                with suppress(subprocess.TimeoutExpired):
+                with suppress(TimeoutExpired):
                     process.wait(GRACE_S)
             finally:
                 process.kill()

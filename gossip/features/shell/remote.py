@@ -11,7 +11,9 @@ from functools import partial
 
 import gevent
 import msgspec
-from gevent import Greenlet
+from gevent import Greenlet, socket
+from gevent.event import Event as Flag
+from gevent.lock import Semaphore
 
 from gossip.common.control.client import (
     ClientRefusedError,
@@ -19,14 +21,15 @@ from gossip.common.control.client import (
     ControlMessage,
     InvalidRequestError,
     PendingRequest,
-    open_client,
     require_subscription,
 )
 from gossip.common.control.finder import NodeFinder, OtherClusterError
 from gossip.common.control.sockets import SocketError
+from gossip.common.control.targets import locate_node
 from gossip.common.presentation.phrases import escape_text
 from gossip.common.util.slices import in_slices
 from gossip.core.text import printable
+from gossip.features.shell.blocking_io import call_in_thread
 from gossip.features.shell.local import LineQueue, LocalShell
 from gossip.server.commands import as_text
 from gossip.server.commands.as_text import StyledLine
@@ -43,12 +46,29 @@ _UNRESPONSIVE_AFTER_S = 10.0  # longer than commands normally take
 type NoticeCallback = Callable[..., None]  # takes a notice and, optionally, its Unix time as `at`
 
 
+class GeventControlClient(ControlClient):
+    """A client for greenlets. It needs a gevent socket."""
+
+    make_event = staticmethod(Flag)
+    make_lock = staticmethod(Semaphore)
+
+
+def open_gevent_client(target: str | None, *, only_reads: bool = False) -> GeventControlClient:
+    """Connect as `open_client` does, but block only the calling greenlet. Raise SocketError."""
+    try:
+        # The search waits for the greetings of other nodes, which may be frozen.
+        sock, location = call_in_thread(partial(locate_node, target, only_reads=only_reads))
+    except OSError as error:
+        raise SocketError(f"can't connect to the node: {error}") from error
+    return GeventControlClient(socket.socket(fileno=sock.detach()), target=location)
+
+
 class RemoteShell:
     """The backend of an attached shell, with the methods of `LocalShell`. The node outlives the shell."""
 
     is_local = False
 
-    def __init__(self, client: ControlClient) -> None:
+    def __init__(self, client: GeventControlClient) -> None:
         self.has_left = False  # whether the user has left the shell
         self.left_while_disconnected = False
         self._notify: NoticeCallback = lambda line, at=None: None
@@ -57,7 +77,7 @@ class RemoteShell:
         self._preview_due_at = 0.0  # in monotonic seconds, while a preview is pending
         self._toolbar = client.address
         self._status_requested_at: float | None = None  # while a status request is pending
-        self._finder = NodeFinder(client.target, open_client)
+        self._finder = NodeFinder(client.target, open_gevent_client)
         self._finder.remember(client)
         self._use_connection(client)
         self._poller = gevent.spawn(self._poll_status)

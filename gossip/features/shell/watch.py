@@ -25,6 +25,7 @@ from prompt_toolkit.styles import Style
 
 from gossip.common.util.terminal import make_encodable
 from gossip.core.text import format_count
+from gossip.features.shell.blocking_io import run_coroutine
 from gossip.features.shell.remote import Shell
 from gossip.features.shell.terminal import suspend
 from gossip.features.shell.watch_view import FILTER_MAX, HELP, TextPage, WatchState, render_frame
@@ -81,7 +82,7 @@ class WatchScreen:
 
     def run(self) -> Sequence[str]:
         """Show the view until the user leaves or `close` is called; return the latest notices."""
-        asyncio.run(self._run())
+        run_coroutine(self._run())
         latest = list(self._feed)[-_NOTICES_AFTER_EXIT:]
         left_out = self._notice_count - len(latest)
         return [f"({format_count(left_out, 'earlier notice', 'earlier notices')} shown in watch)"] * (

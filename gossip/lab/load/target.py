@@ -17,6 +17,7 @@ from time import monotonic, time
 
 import gevent
 from gevent import socket
+from gevent.subprocess import Popen
 
 from gossip.client.subprocesses import gossipd_command, last_line, wait_or_kill
 from gossip.core.membership.local_node import Identity
@@ -137,7 +138,7 @@ def spawn_node(
         ):
             arguments += ["--set", setting]
         with (directory / "stderr").open("wb") as stderr:
-            node = subprocess.Popen(
+            node = Popen(  # gevent's, whose loop reaps all children once it has started a worker
                 [*(command or gossipd_command()), *arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
@@ -208,7 +209,7 @@ def _write_snapshot(directory: Path, own: Address, members: int, now: int, *, si
         store.close()
 
 
-def _wait_until_up(node: subprocess.Popen[bytes], address: Address, control: str, stderr: Path) -> None:
+def _wait_until_up(node: Popen, address: Address, control: str, stderr: Path) -> None:
     """Wait until the node accepts connections and its control socket, if any, exists.
 
     Raise TargetError if it exits or times out.

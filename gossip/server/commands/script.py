@@ -9,7 +9,7 @@ command's output.
 from collections import deque
 from collections.abc import Iterable, Iterator
 from enum import Enum, auto
-from select import select
+from select import select  # noqa: TID251 - it only polls, and `call` runs without gevent
 from typing import Final
 
 from gossip.common.util.text_lines import split_chunks

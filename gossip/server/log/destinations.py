@@ -7,8 +7,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
 
-from gevent.monkey import get_original
-
 from gossip.common.config.data_dir import is_same_file
 
 
@@ -32,8 +30,6 @@ class Destination(Protocol):
 
 
 _POLL_MS = 100  # how often a thread that waits for a non-blocking descriptor checks whether to stop
-# gevent's own would start a second hub in the thread. os.write is never patched.
-_native_poll: Callable[[], select.poll] = get_original("select", "poll")
 
 
 class DescriptorDestination(Destination):
@@ -126,7 +122,7 @@ def _write_all(fd: int, data: bytes, stopped: Callable[[], bool]) -> tuple[bytes
         except BlockingIOError:  # another process with the same terminal or pipe made it non-blocking
             if stopped():
                 return data, None
-            poller = _native_poll()
+            poller = select.poll()
             poller.register(fd, select.POLLOUT)
             poller.poll(_POLL_MS)
         except OSError as error:

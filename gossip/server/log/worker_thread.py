@@ -1,20 +1,14 @@
 """A dedicated native thread on which greenlets run blocking calls, such as disk I/O."""
 
+import _thread  # noqa: TID251 - `Thread.start` would wait for the thread
 import signal
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from queue import SimpleQueue  # noqa: TID251 - only the thread waits on it
+from typing import Any
 
 from gevent import get_hub
 from gevent.hub import Waiter
-from gevent.monkey import get_original
-
-if TYPE_CHECKING:
-    from queue import SimpleQueue
-
-# The patched versions of both work only between the greenlets of one thread.
-_NativeQueue: type[SimpleQueue[Any]] = get_original("queue", "SimpleQueue")
-_start_native_thread: Callable[..., int] = get_original("_thread", "start_new_thread")
 
 
 class WorkerThread:
@@ -24,11 +18,11 @@ class WorkerThread:
     """
 
     def __init__(self) -> None:
-        self._calls: SimpleQueue[tuple[Callable[[], object], Any] | None] = _NativeQueue()
+        self._calls: SimpleQueue[tuple[Callable[[], object], Any] | None] = SimpleQueue()
         self._results: deque[tuple[Any, object, BaseException | None]] = deque()
         self._pending = 0
         self._has_results = get_hub().loop.async_()
-        _start_native_thread(self._run, ())
+        _thread.start_new_thread(self._run, ())
 
     def call[T](self, function: Callable[[], T]) -> T:
         """Run `function` in the thread; return its result or raise its error. Blocks only this greenlet."""

@@ -12,7 +12,6 @@ from time import monotonic
 from typing import Any
 
 from gevent import socket
-from gevent.monkey import get_original
 
 from gossip.common.util.system import HAS_DEFER_ACCEPT
 from gossip.server.net.listener import FIRST_FLIGHT_BYTES, Listener, client_ip
@@ -25,7 +24,7 @@ class FastPathListener(Listener):
 
     def __init__(self, *listener_args: Any) -> None:
         super().__init__(*listener_args)
-        self._poller = get_original("select", "poll")()  # gevent's version would switch greenlets
+        self._poller = select.poll()  # gevent's version would switch greenlets
         self._tables: dict[str, bytes] = {}  # by IP
         self._silent_clients: Counter[str] = Counter()  # in the current second, by IP
         self._second = 0

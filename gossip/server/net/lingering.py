@@ -6,9 +6,9 @@ reply still in transit. One timer polls all lingering connections, so they need 
 
 import select
 from time import monotonic
+from typing import Any
 
 from gevent import get_hub, socket
-from gevent.monkey import get_original
 
 from gossip.common.util.system import HAS_DEFER_ACCEPT
 
@@ -23,8 +23,8 @@ class LingeringConnections:
 
     def __init__(self) -> None:
         self._timer = get_hub().loop.timer(_POLL_INTERVAL_S, repeat=_POLL_INTERVAL_S)
-        # Use the unpatched versions, because gevent's may switch greenlets. epoll (Linux) scales better.
-        self._poller = get_original("select", "epoll" if HAS_DEFER_ACCEPT else "poll")()
+        # Not gevent's poller, which may switch greenlets. epoll (Linux) scales better.
+        self._poller: Any = select.epoll() if HAS_DEFER_ACCEPT else select.poll()
         self._sockets: dict[int, tuple[socket.socket, float]] = {}  # with their deadlines, oldest first
 
     def __len__(self) -> int:

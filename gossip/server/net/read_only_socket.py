@@ -10,6 +10,7 @@ from gevent import socket
 from gevent.monkey import get_original
 
 
+# Locust imports this module after its monkey patches, which replace the standard socket.
 class ReadOnlySocket(get_original("socket", "SocketType")):  # type: ignore[misc]
     """A standard socket whose `recv`, and nothing else, cooperates with gevent.
 

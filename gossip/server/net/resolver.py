@@ -7,12 +7,12 @@ not exist, and the last known addresses stay in use meanwhile (serve-stale).
 
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from functools import partial
+from socket import getaddrinfo  # noqa: TID251 - it runs in a thread
 from typing import Any
 
 import gevent
 from gevent import Greenlet, socket
 from gevent.lock import BoundedSemaphore
-from gevent.monkey import get_original
 
 from gossip.common.addressing.own_address import is_own_hostname
 from gossip.common.util.exhaustion import run_in_thread
@@ -23,7 +23,6 @@ from gossip.server.net.name_service import is_hidden_outage
 _LOOKUP_SLOTS = BoundedSemaphore(8)  # gevent's pool has ten threads, and other work needs some too
 _NO_SUCH_NAME = frozenset({socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)})
 _DEFAULT_WAIT_S = 0.2  # most name servers answer within this time
-_getaddrinfo: Callable[..., list[Any]] = get_original("socket", "getaddrinfo")
 
 
 class SharedLookups:
@@ -96,7 +95,7 @@ class ResolverCache:
 def lookup_host(host: str, port: int, kind: int = socket.SOCK_STREAM) -> list[Any]:
     """Run `getaddrinfo` in a thread, with only the system's timeout. Return its result, or raise OSError."""
     with _LOOKUP_SLOTS:
-        return run_in_thread(gevent.get_hub().threadpool, partial(_getaddrinfo, host, port, type=kind))
+        return run_in_thread(gevent.get_hub().threadpool, partial(getaddrinfo, host, port, type=kind))
 
 
 def lookup_or_diagnose(host: str, port: int) -> list[Any]:

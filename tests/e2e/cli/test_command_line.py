@@ -299,7 +299,7 @@ def test_ctrl_c_ends_a_start_without_a_traceback(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("module", "command"),
     [
-        ("gevent.monkey", "--no-shell"),
+        ("gevent", "--no-shell"),
         ("msgspec", "--check-config"),
         ("structlog", "--no-shell"),
         ("msgspec", "events"),
@@ -307,8 +307,8 @@ def test_ctrl_c_ends_a_start_without_a_traceback(tmp_path: Path) -> None:
         ("gossip.ops.doctor.command", "doctor"),
     ],
 )
-def test_ctrl_c_lets_the_patch_and_the_imports_finish(tmp_path: Path, module: str, command: str) -> None:
-    """An interrupted import can crash Python, and an interrupted patch can make it hang at exit."""
+def test_ctrl_c_lets_the_imports_finish(tmp_path: Path, module: str, command: str) -> None:
+    """An interrupted import can crash Python."""
     program = f"""
 import signal, sys
 import gossipd

@@ -168,11 +168,12 @@ def test_the_library_gives_up_on_a_process_that_cannot_be_killed(storage):
     process.wait()
 
 
-def test_a_stuck_issuer_of_certificates_fails_at_its_timeout(storage, tmp_path):
+@pytest.mark.parametrize("is_in_node", [False, True])
+def test_a_stuck_issuer_of_certificates_fails_at_its_timeout(storage, tmp_path, is_in_node):
     (tmp_path / "gossipd.py").write_text(f"open({str(storage / 'bytecode')!r}, 'w')")
     node = (
-        "import gevent.monkey; gevent.monkey.patch_all(); import pathlib, sys;"
-        "from gossip.server.net.tls import issuer;"
+        "import pathlib, sys; from gossip.server.net.tls import issuer;"
+        f"issuer.must_yield = lambda: {is_in_node};"
         "issuer.ROOT = pathlib.Path(sys.argv[1]); issuer._TIMEOUT_S = 1; issuer.run_issuer('', '127.0.0.1')"
     )
     command = [sys.executable, "-c", node, tmp_path]

@@ -38,6 +38,7 @@ def test_only_a_node_of_the_same_user_chooses_the_file():
 def test_attach_looks_for_the_node_without_its_variables(tmp_path, monkeypatch):
     (tmp_path / "a.toml").write_text('tags.role = "${NOT_SET_ANYWHERE}"')
     monkeypatch.setattr("gossip.ops.attach.default_file_path", lambda: str(tmp_path / "a.toml"))
-    monkeypatch.setattr("gossip.ops.attach.open_client", connect := Mock(side_effect=SocketError("no node")))
+    connect = Mock(side_effect=SocketError("no node"))
+    monkeypatch.setattr("gossip.features.shell.remote.locate_node", connect)
     _open_shell("a")
     connect.assert_called_once_with("a", only_reads=False)

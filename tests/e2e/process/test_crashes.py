@@ -16,7 +16,6 @@ WITH_BUG = f"""
 import signal, sys
 sys.path.insert(0, {str(ROOT)!r})
 import gossipd
-gossipd.patch()
 import gevent
 gevent.signal_handler(signal.SIGUSR1, gevent.spawn_later, 0, lambda: 1 / 0)
 sys.exit(gossipd.run())

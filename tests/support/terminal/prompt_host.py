@@ -7,11 +7,7 @@ import signal
 import sys
 from pathlib import Path
 
-sys.path[:0] = [str(Path(__file__).parents[3])]
-
-import gossipd
-
-gossipd.patch()
+sys.path.insert(0, str(Path(__file__).parents[3]))
 
 import gevent
 

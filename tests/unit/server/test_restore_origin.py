@@ -1,9 +1,9 @@
 """The traits that a node reads from its host."""
 
-import socket
 from pathlib import Path
 
 import pytest
+from gevent import socket
 
 from gossip.core.settings import NodeSettings
 from gossip.server import restore

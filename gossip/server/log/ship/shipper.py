@@ -13,7 +13,6 @@
 - A native thread reads the files and encodes the batches; the gevent hub only sends.
 """
 
-import socket
 import time
 import traceback
 from collections.abc import Callable, Sequence
@@ -23,7 +22,7 @@ from random import Random
 from typing import Any, Final, NamedTuple
 
 import gevent
-from gevent import Greenlet
+from gevent import Greenlet, socket
 from gevent.event import Event as Flag
 from msgspec import Struct
 

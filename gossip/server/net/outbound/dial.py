@@ -3,7 +3,6 @@
 A name's addresses are raced as in Happy Eyeballs (RFC 8305): an attempt starts every quarter of a second,
 alternating between IPv6 and IPv4, and earlier attempts continue. An unroutable address therefore costs little
 time, and a slow one can still win. Nothing here has a timeout; the caller sets one with `gevent.Timeout`.
-The sockets are gevent's, so no monkey patching is needed.
 """
 
 import errno
@@ -13,11 +12,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import chain, zip_longest
+from socket import getaddrinfo  # noqa: TID251 - it only parses IPs here
 from typing import Any, Final
 
 import gevent
 from gevent import Greenlet, socket, ssl
-from gevent.monkey import get_original
 from gevent.util import wrap_errors
 
 from gossip.common.util.exhaustion import exhausted_resource
@@ -33,7 +32,6 @@ _LAST_KNOWN_MAX: Final = 1000
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)  # SO_LINGER, for no time
 _lookups: Final = resolver.SharedLookups()
 _last_known: Final[dict[tuple[str, int], list[Any]]] = {}  # by host and port
-_getaddrinfo: Final = get_original("socket", "getaddrinfo")
 
 
 def open_socket(host: str, port: int) -> Any:
@@ -77,7 +75,7 @@ def _refresh_last_known(host: str, port: int) -> list[Any]:
 def _parse_ip(host: str, port: int, kind: int) -> list[Any]:
     """Return the tuples of an IP, and none for a name. An IP must not wait for a thread while DNS hangs."""
     with suppress(socket.gaierror):
-        return list(_getaddrinfo(host, port, type=kind, flags=socket.AI_NUMERICHOST))
+        return list(getaddrinfo(host, port, type=kind, flags=socket.AI_NUMERICHOST))
     return []
 
 

@@ -2,7 +2,7 @@
 
 A request passes through the stages name lookup, connect, proxy, TLS and receiver, and a `RequestError` names
 the stage that failed. One deadline covers all stages and all redirects, and no response is read beyond 1 MiB.
-All sockets are gevent's, so the client blocks only its greenlet, with or without monkey patches.
+All sockets are gevent's, so the client blocks only its greenlet.
 
 Only HTTPS requests can go through a proxy; plain HTTP is assumed to stay on the local network. If the proxy
 fails or refuses the host, the request fails, as with curl: a proxy may be there to control what leaves.

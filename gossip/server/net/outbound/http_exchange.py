@@ -1,8 +1,7 @@
 """One HTTP request and its response on an open socket. This is the only module that imports urllib3.
 
 urllib3 writes the request and parses the response, but its pools do not open the connections: they try a
-name's addresses one at a time, block the hub in a process without monkey patches, and do not limit the
-size of a response.
+name's addresses one at a time, block the hub, and do not limit the size of a response.
 """
 
 from collections.abc import Mapping

@@ -9,7 +9,7 @@ node starts the new version's child, so fields may be added to the reply but not
 """
 
 import os
-import subprocess
+import subprocess  # noqa: TID251 - see `_choose_popen`
 import sys
 from contextlib import suppress
 from functools import lru_cache
@@ -19,6 +19,7 @@ from msgspec import DecodeError, msgpack
 
 from gossip.common.config.secret_file import PASS_PREFIX
 from gossip.common.util.program import ROOT
+from gossip.common.util.running_node import must_yield
 from gossip.core.redaction import SECRET_PREFIX
 from gossip.core.text import describe_error, printable
 from gossip.server.net.tls.certificates import Pass
@@ -45,12 +46,12 @@ class IssuerError(Exception):
 def run_issuer(text: str, host: str) -> Pass:
     """Return the pass in `text`, or else a key and certificate for the IP `host` from the secrets in `text`.
 
-    Raise ValueError if the text is malformed, and IssuerError if the child fails. Under gevent's monkey
-    patches, only the calling greenlet blocks.
+    Raise ValueError if the text is malformed, and IssuerError if the child fails. In a running node, only
+    the calling greenlet blocks.
     """
     delimiter = os.urandom(16).hex()
     try:
-        child = subprocess.Popen(
+        child = _choose_popen()(
             [sys.executable, *_interpreter_options(), str(ROOT / "gossipd.py"), "--issue-certificate", host],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
@@ -83,6 +84,15 @@ def run_issuer(text: str, host: str) -> Pass:
     if isinstance(reply, str):
         raise ValueError(reply)
     return reply
+
+
+def _choose_popen() -> type[subprocess.Popen[bytes]]:
+    """Return gevent's `Popen` in a running node, and otherwise the standard one."""
+    if not must_yield():
+        return subprocess.Popen
+    from gevent.subprocess import Popen
+
+    return Popen  # type: ignore[no-any-return]
 
 
 def _interpreter_options() -> list[str]:

@@ -53,7 +53,6 @@ def test_a_node_starts_at_a_late_address(
 MOVING_NODE = """
 import os, pkgutil, signal, sys
 import gossipd
-gossipd.patch()
 from gossip.process import address_choice, address_watch
 
 step, marker = sys.argv.pop(1), sys.argv.pop(1)

@@ -50,7 +50,7 @@ class PromptlyAnnouncingNode(Node):
     program = (
         sys.executable,
         "-c",
-        f"import sys; sys.path.insert(0, {str(ROOT)!r}); import gossipd; gossipd.patch(); "
+        f"import sys; sys.path.insert(0, {str(ROOT)!r}); import gossipd; "
         "from gossip.features.alerts import announcer, own_troubles; "
         "own_troubles._AFTER_S.update(log_sink=0, receiver=0, reload_refused=0); "
         "announcer._REDISCOVERY_S = 600; "  # however slowly the test runs

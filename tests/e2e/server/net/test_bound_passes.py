@@ -20,7 +20,6 @@ IGNORE_THE_PASS = f"""
 import sys
 sys.path.insert(0, {str(ROOT)!r})
 import gossipd
-gossipd.patch()
 from gossip.core.wire.binding import UNBOUND, Binding
 from gossip.server.net.tls.policy import TlsPolicy
 Binding.explain_conflict = lambda *_: None

@@ -1,12 +1,12 @@
 """A silence counts against the node only if the worker was waiting, and a new connection hung too."""
 
+import time
 from collections.abc import Callable, Iterator
 from random import Random
 
 import gevent
 import pytest
 from gevent.event import Event
-from gevent.monkey import get_original
 
 from gossip.core.wire.address import Address
 from gossip.lab.load import stalls
@@ -15,7 +15,7 @@ from gossip.lab.load.stalls import StallMonitor
 from gossip.lab.load.usage import ProcessUsage
 from tests.support.polling import wait_until
 
-block = get_original("time", "sleep")  # stops the whole event loop
+block = time.sleep  # stops the whole event loop
 
 
 @pytest.fixture

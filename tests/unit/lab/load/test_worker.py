@@ -2,6 +2,7 @@
 
 import os
 import sys
+import time
 from collections import Counter
 from itertools import count, islice
 from time import monotonic
@@ -10,7 +11,6 @@ import gevent
 import pytest
 from gevent.event import AsyncResult, Event
 from gevent.lock import Semaphore
-from gevent.monkey import get_original
 
 from gossip.lab.load import worker
 from gossip.lab.load.clients import PULLING_CLIENTS, LoadContext
@@ -19,7 +19,7 @@ from gossip.lab.load.tally import BadReply, Tally
 from gossip.lab.load.worker import PullSchedule, Worker, WorkerJob, interleave_kinds, is_hanging
 from tests.support.polling import wait_until
 
-block = get_original("time", "sleep")  # stops the whole event loop
+block = time.sleep  # stops the whole event loop
 
 
 def test_a_backlog_does_not_start_after_the_duration_but_was_due():

@@ -6,9 +6,10 @@ import pytest
 
 from gossip.common.control.client import ClientRefusedError, require_subscription
 from gossip.common.control.sockets import connect
+from gossip.features.shell.remote import GeventControlClient
 from gossip.server.control import admission
 from gossip.server.control.admission import RESERVED_SLOTS, RESERVED_SUBSCRIBERS_MAX
-from tests.support.control_socket import DEADLINE_S, GeventControlClient, to_gevent_socket
+from tests.support.control_socket import DEADLINE_S, to_gevent_socket
 from tests.support.polling import wait_until
 
 FOLLOW = b'{"do":"follow","id":1,"json":true}\n'

@@ -22,13 +22,12 @@ from gossip.core.events import (
 )
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import ReplyEnd
-from gossip.features.shell.remote import RemoteShell
+from gossip.features.shell.remote import GeventControlClient, RemoteShell
 from gossip.server.commands import as_json
 from gossip.server.control import protocol, server
 from tests.support.control_socket import (
     DEADLINE_S,
     ControlFactory,
-    GeventControlClient,
     RawControlClient,
     to_gevent_socket,
 )

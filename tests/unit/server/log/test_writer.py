@@ -285,7 +285,6 @@ def test_a_non_blocking_descriptor_is_waited_for(pipe: tuple[int, int]) -> None:
 
 
 STALLED = f"""
-from gevent import monkey; monkey.patch_all()
 import gevent
 from gossip.server.log.logger import EventLog
 from gossip.server.log.daemon_events import NodeStopped

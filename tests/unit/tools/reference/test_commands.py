@@ -10,7 +10,7 @@ from gossip.common.usage.subcommands import CLI_SUBCOMMANDS
 from gossip.server.commands.registry import sorted_commands
 from tools.reference.commands import PAGE_FILE
 
-# Runs in a subprocess, because the generator imports every subcommand and `load` applies monkey patches.
+# Runs in a subprocess, which gets each terminal's variables.
 RENDER = "import sys, tools.reference.commands as docs; sys.stdout.buffer.write(docs.render_page().encode())"
 
 

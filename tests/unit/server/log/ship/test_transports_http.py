@@ -3,11 +3,11 @@
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from socket import socket as native_socket
 
 import gevent
 import pytest
 from gevent import socket
-from gevent.monkey import get_original
 
 from gossip.common.config.sinks import parse_sink
 from gossip.server.log.ship.answer_judge import retry_after_s
@@ -21,7 +21,6 @@ pytestmark = ON_LOOPBACK
 OK = b"HTTP/1.1 200 OK\r\n"
 CHUNKED = OK + b"Transfer-Encoding: chunked\r\n\r\n"
 GIVE_UP_BYTES = 64 * 1024 * 1024
-native_socket = get_original("socket", "socket")
 
 
 class RawServer:

@@ -298,10 +298,10 @@ def test_a_client_certificate_that_is_refused_after_the_handshake_is_a_tls_failu
     assert error.stage is Stage.TLS and "certificate required" in error.reason
 
 
-def test_urllib3_is_loaded_with_the_first_client_and_works_with_monkey_patches() -> None:
+def test_urllib3_is_loaded_with_the_first_client() -> None:
     script = """
-from gevent import monkey; monkey.patch_all()
-import ssl, sys
+import sys
+from gevent import ssl
 from gevent.pywsgi import WSGIServer
 import gossip.features.alerts.delivery, gossip.features.checks.checker, gossip.server.log.ship.stream_shipper
 from gossip.server.net.outbound.http_client import HttpClient

@@ -3,12 +3,12 @@
 import sys
 from collections.abc import Sequence
 from pathlib import Path
+from socket import socket as native_socket
 
 import gevent
 import pytest
 from gevent import socket
 from gevent.event import Event
-from gevent.monkey import get_original
 
 from gossip.core.wire.reply import RequestFailure
 from gossip.server.net.tls import admission
@@ -118,7 +118,7 @@ def test_a_client_that_has_given_up_is_neither_queued_nor_logged(tmp_path, monke
     monkeypatch.setattr(admission, "HANDSHAKES_MAX", 0)  # every queued client is shed
     server = TlsParty(with_short_handshake(write_tls_files(tmp_path / "n1")))
     with running_tls_listener(server, pytest.fail) as address:
-        native = get_original("socket", "SocketType")()  # never yields, so the client stays in the backlog
+        native = native_socket()  # never yields, so the client stays in the backlog
         native.connect((address.host, address.port))
         native.sendall(b"\x16")  # the first byte of a ClientHello
         native.shutdown(socket.SHUT_WR)
