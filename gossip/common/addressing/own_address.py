@@ -13,10 +13,11 @@ import threading
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from itertools import takewhile, tee
+from time import monotonic
 from typing import NamedTuple
 
 from gossip.common.addressing import ipv6_addresses
-from gossip.common.util.running_node import join_thread
+from gossip.common.util.running_node import sleep
 from gossip.core.wire.address import (
     AddressError,
     is_loopback,
@@ -33,6 +34,7 @@ _NEIGHBOURS = 7  # the other addresses of an IPv4 /29
 _SIOCGIFADDR = 0x8915  # see netdevice(7)
 _IFREQ_BYTES = 40
 _IFREQ_IP = slice(20, 24)
+_LOOKUP_POLL_S = 0.005
 RESOLVE_TIMEOUT_S = 6.0  # the system's resolver turns to its second name server after 5 s
 
 
@@ -75,7 +77,9 @@ def find_source_ip_within(
         )
         with suppress(RuntimeError):  # no thread can be started
             lookups.start()
-            join_thread(lookups, timeout_s)
+        deadline = monotonic() + timeout_s
+        while lookups.is_alive() and monotonic() < deadline:
+            sleep(_LOOKUP_POLL_S)
         if found:
             return found[0]
         has_timed_out = True

@@ -25,6 +25,7 @@ from gossip.common.control.credentials import (
     trusted_uids,
     user_name,
 )
+from gossip.common.util.running_node import sleep
 from gossip.core.wire.address import Address
 
 SERVICE_SOCKET = Path("/run/gossipd/control.sock")  # must match the systemd unit
@@ -147,7 +148,7 @@ def _directory_lock(directory: Path) -> Iterator[None]:
             if has_inode(path, os.fstat(lock).st_ino):  # the last holder may have removed the file
                 break
         os.close(lock)
-        time.sleep(_LOCK_EVERY_S)
+        sleep(_LOCK_EVERY_S)
     else:
         raise SocketError(f"{path}: another process holds a lock on it")
     try:
@@ -238,4 +239,4 @@ def _connect_with_retry(sock: socket.socket, path: str, deadline: float) -> None
         except BlockingIOError:
             if time.monotonic() >= deadline:
                 raise TimeoutError("timed out") from None
-        time.sleep(_CONNECT_EVERY_S)
+        sleep(_CONNECT_EVERY_S)

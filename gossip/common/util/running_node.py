@@ -5,13 +5,11 @@ A node must yield while it waits, or its peers would declare it dead. The librar
 process it reaps them all, so that the standard `subprocess` would take a failed command for a success.
 """
 
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from threading import Thread, get_native_id
-from time import monotonic
-from typing import Final
+from threading import get_native_id
 
-_POLL_S: Final = 0.005
 _node_threads: list[int] = []
 
 
@@ -30,13 +28,11 @@ def must_yield() -> bool:
     return get_native_id() in _node_threads
 
 
-def join_thread(thread: Thread, timeout_s: float) -> None:
-    """Wait until a thread ends, for at most `timeout_s`. In a node, this blocks only the calling greenlet."""
-    if not must_yield():
-        thread.join(timeout_s)
-        return
-    from gevent import sleep
+def sleep(seconds: float) -> None:
+    """Block the calling greenlet in a running node, and otherwise the thread."""
+    if must_yield():
+        import gevent
 
-    deadline = monotonic() + timeout_s
-    while thread.is_alive() and monotonic() < deadline:
-        sleep(_POLL_S)
+        gevent.sleep(seconds)
+    else:
+        time.sleep(seconds)
