@@ -481,7 +481,10 @@ def format_history_entry(entry: HistoryEntry, *, plural: bool = False) -> str:
         return _format_change(f"state {detail}")
     if kind == "described":
         changes = (f"name {detail}" if entry.is_renamed else detail).split("; ")
-        return "; ".join(map(_format_change, changes))
+        text = "; ".join(map(_format_change, changes))
+        for check, reason in entry.failing.items():
+            text = printable(f"lost the role {check} ({text}): {reason}")
+        return text
     return _HISTORY_TEMPLATES[kind].format(**grammar, detail=detail, lasted=lasted)
 
 

@@ -100,4 +100,5 @@ def _can_merge(one: HistoryEntry, other: HistoryEntry) -> bool:
     is_same = one.detail == other.detail or {one.detail, other.detail} <= {*NO_RESPONSE_REASONS}
     is_same = is_same and one.affects == other.affects and one.undrained == other.undrained
     is_same = is_same and one.kind != "command"  # each has its own user
+    is_same = is_same and (one.kind != "described" or one.failing == other.failing)  # why a role was lost
     return is_same and one.kind == other.kind and abs(other.at - one.at) < _MERGE_WINDOW_S

@@ -130,6 +130,8 @@ class History:
                 if previous_tags is not None:
                     detail = _describe_changes(before or "", name, previous_tags, tags)
                     self.append("described", member, at, detail, is_renamed=bool(name) and name != before)
+            case ev.RoleChanged(check, "lost", tags, reason):
+                self._append_lost_role(tags, {check: printable(reason, _DETAIL_MAX)}, at)
             case ev.UserEventReceived(sender, name, text):
                 self.append("event", sender, at, printable(f"{name} {text}".strip(), _DETAIL_MAX))
             case ev.PartitionDetected(lost):
@@ -184,6 +186,15 @@ class History:
                 assert_never(change.cause)
         if after is None:
             self._healthy_since.pop(host, None)
+
+    def _append_lost_role(self, tags: Mapping[str, str], failing: Mapping[str, str], at: float) -> None:
+        """Add the loss of a role, in place of the entry that the loss of its tags has just caused."""
+        detail = _describe_changes("", "", tags, {})
+        if entries := self._log.entries_for(self._own):
+            last_id = max(entries)
+            if entries[last_id].detail == detail and not entries[last_id].failing:
+                self._remove(self._own, last_id)
+        self.append("described", self._own, at, detail, failing=failing)
 
     def _end_unreachability(self, host: HostId, at: float) -> None:
         links = [each for each in self.entries_for(host) if each.kind in ("unreachable", "in touch", "back")]
@@ -388,8 +399,8 @@ class History:
 
 
 def _is_routine(entry: HistoryEntry) -> bool:
-    is_undrain = entry.undrained and not entry.failing
-    return entry.kind in _ROUTINE_KINDS or entry.drained is not None or is_undrain
+    is_planned = entry.kind in _ROUTINE_KINDS or entry.undrained
+    return entry.drained is not None or (is_planned and not entry.failing)
 
 
 def _find_departure(entries: Mapping[int, HistoryEntry]) -> int:

@@ -248,7 +248,8 @@ class HistoryEntry(Struct, frozen=True):
         name: The member's name at that time.
         detail: The reason or the new value, depending on `kind`.
         after_s: How long the preceding condition lasted, such as an absence or flapping.
-        failing, more_failing, drained, affects: Why the host is unhealthy, as in `MemberUnhealthy`.
+        failing, more_failing, drained, affects: Why the host is unhealthy, as in `MemberUnhealthy`. In a
+            "described" entry, `failing` has the check of a lost role: 0.18.0 would refuse a new kind.
         is_renamed: Whether `detail` begins with the member's new name.
         undrained: Whether a drain ended with this "ill" or "well" entry.
         displaced_as: The last name of the member, if another host has taken its address since.

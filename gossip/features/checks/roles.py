@@ -16,12 +16,14 @@ from gevent.event import Event as Flag
 
 from gossip.common.config.checks import parse_check
 from gossip.common.util.child_process import SpawnResourceError
+from gossip.core.events import RoleChanged
 from gossip.core.settings import CheckSettings
 from gossip.features.checks.runner import STALE_RESULT_S, describe_exhaustion, run_check
 from gossip.server.api import Role
 
 _CONFIRM_S = 1.0
 _MIN_INTERVAL_S = 0.25  # a member that keeps changing its tags must not keep the check running
+_RELOADED = "a reload removed the check or changed its tags"
 
 type TagsCallback = Callable[[Mapping[str, str]], None]
 
@@ -105,11 +107,20 @@ class RoleCheck:
 
 
 class RoleChecks:
-    """The `running` role checks, by name. `on_tags` receives the tags of all roles that are held."""
+    """The `running` role checks, by name.
 
-    def __init__(self, on_tags: TagsCallback, on_exhaustion: Callable[[str], None]) -> None:
-        self.on_tags = on_tags
+    `on_tags` receives the tags of all roles that are held, and `emit` then an event for each that has
+    changed. Neither is called while `is_muted`.
+    """
+
+    def __init__(
+        self, on_tags: TagsCallback, emit: Callable[[RoleChanged], None], on_exhaustion: Callable[[str], None]
+    ) -> None:
         self.running: dict[str, RoleCheck] = {}
+        self.is_muted = False
+        self._held: dict[str, Mapping[str, str]] = {}  # the tags of each role, as last reported
+        self._on_tags = on_tags
+        self._emit = emit
         self._on_exhaustion = on_exhaustion
 
     def configure(self, checks: Mapping[str, CheckSettings]) -> None:
@@ -131,6 +142,17 @@ class RoleChecks:
                 running.contest()
 
     def report_tags(self) -> None:
-        """Call `on_tags`. Of two values for a tag, that of the first check by name counts."""
-        roles = [self.running[name].role for name in sorted(self.running, reverse=True)]
-        self.on_tags({tag: value for role in roles if role.is_held for tag, value in role.tags.items()})
+        """Call `on_tags` and `emit`. Of two values for a tag, that of the first check by name counts."""
+        if self.is_muted:
+            return
+        roles = {name: self.running[name].role for name in sorted(self.running, reverse=True)}
+        before = self._held
+        self._held = held = {name: role.tags for name, role in roles.items() if role.is_held}
+        self._on_tags({tag: value for tags in held.values() for tag, value in tags.items()})
+        for name, tags in before.items():
+            if held.get(name) != tags:
+                failure = roles[name].reason if name in roles else None
+                self._emit(RoleChanged(name, "lost", dict(tags), failure or _RELOADED))
+        for name, tags in held.items():
+            if before.get(name) != tags:
+                self._emit(RoleChanged(name, "gained", dict(tags), "the check passed"))

@@ -54,6 +54,7 @@ _EVENT_COUNTERS: tuple[tuple[type[ev.Event], str, str], ...] = (
     (ev.MemberAdded, "members_added", "Nodes admitted as members."),
     (ev.EntryRefreshed, "entries_restamped", "Member records refreshed without a state change."),
     (ev.OwnStateSet, "own_states_set", "Times the user set this node's state."),
+    (ev.RoleChanged, "role_changes", "Times this node gained or lost the tags of a role check."),
     (ev.OwnEntryRefuted, "refutations", "False entries about this node that it refuted."),
     (ev.NoInboundConnections, "not_called", "Times no member had connected to this node for a while."),
     (

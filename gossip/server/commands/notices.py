@@ -5,6 +5,7 @@ from collections.abc import Callable
 from gossip.common.presentation import member_text
 from gossip.common.presentation.phrases import (
     REJECTION_REASONS,
+    escape_cause,
     escape_text,
     format_clock_skew,
     format_duration,
@@ -188,6 +189,10 @@ def _local_notice(event: events.Event) -> str | None:
             return f"{escape_text(event.name)} is responding now"
         case events.SettingChanged():
             return format_setting_change(SettingDifference(event.setting, event.previous, event.value))
+        case events.RoleChanged():
+            return (
+                f"this node {event.change} the role {escape_text(event.check)}: {escape_cause(event.reason)}"
+            )
         case events.PartitionDetected():
             return (
                 f"this node is probably partitioned: it lost {event.lost} members at once, "

@@ -57,6 +57,8 @@ FIELD_DOCS: Final[Mapping[str, str]] = {
     "bytes": "how much was read",
     "caller": "the client's IP",
     "candidate": "the address of a node that is not a member yet",
+    "change": "whether the node has `gained` or `lost` the role",
+    "check": "the name of the check",
     "command": "the name of the command",
     "arguments": "the command's arguments, with `…` in place of secrets and of the text of an event",
     "interface": "the control `socket`, the node's own `shell` or `stdin`, or a `signal`",
@@ -170,6 +172,8 @@ FIELD_DOCS: Final[Mapping[str, str]] = {
 _EVENT_FIELD_DOCS: Final[Mapping[str, str]] = {
     "setting_changed.previous": "the previous value, as in the file",
     "user_command.outcome": "`ok`, `failed`, `interrupted` if the user did not wait, or `denied`",
+    "role_changed.tags": "the check's `sets_tags`",
+    "role_changed.reason": "why the check failed; or that it passed, or that a reload ended the role",
     "clock_wrong.ahead_s": "how far this node's clock is ahead; negative if it is behind",
     "back_in_touch.after_s": "how long the node was partitioned",
     "member_steady.after_s": "how long the member was flapping",

@@ -32,6 +32,7 @@ TOPICS: Final = (
     Topic("Who is flapping?", "flap flapping", "member_unsteady"),
     Topic("Who is unhealthy or drained?", "unhealthy health check drain drained", "member_ill"),
     Topic("Who is healthy again?", "healthy recovered undrain", "member_well"),
+    Topic("Why did a role move?", "role primary failover", "role_changed"),
     Topic("Who was banned?", "ban banned misbehaving", "member_blacklisted", "misbehaving"),
     Topic(
         "Who lied?",

@@ -70,6 +70,7 @@ MOMENTARY_EVENTS: Final[Mapping[str, str]] = {
     "process_paused": "the process runs again",
     "program_gone": "the node exits",
     "pull_failed": "one request failed; a peer that keeps failing is `member_dead` or `seed_failing`",
+    "role_changed": "a replica is healthy; a role that no host holds is `service_unhealthy`",
     "hook_state_damaged": "the next snapshot replaces it",
     "snapshot_damaged": "the node writes a new snapshot, and `doctor` lists the damaged file",
     "spool_damaged": "the node ships the other files, and `doctor` lists the damaged file",

@@ -51,6 +51,9 @@ def test_a_role_moves_at_once_and_survives_a_restart_of_gossipd(spawn, tmp_path,
     assert old.ask_json("checks") == {"primary": None}
     role = {"tags": {"writes": "5432"}, "is_held": False, "reason": "exit status 1"}
     assert old.ask_json("status")["roles"] == {"primary": role}
+    old.wait_event("role_changed", level="warning", check="primary", tags=role["tags"], reason=role["reason"])
+    assert any(line.endswith("(unset writes): exit status 1") for line in old.run("history"))
+    assert [each["change"] for each in new.events("role_changed")] == ["gained"]
 
     assert new.stop() == 0
     (tmp_path / "1.primary").rename(tmp_path / "0.primary")

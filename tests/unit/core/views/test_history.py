@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from gossip.common.presentation import member_text, outage
+from gossip.common.presentation.timeline import build_timeline
 from gossip.core import events as ev
 from gossip.core.host import DisplacedHost
 from gossip.core.membership.feed import HostChange
@@ -341,3 +342,26 @@ def test_a_node_that_lost_half_the_cluster_suspects_a_partition() -> None:
     silent = [lost(number) for number in range(3)]
     assert outage.is_probably_isolated(3, silent) and not outage.is_probably_isolated(4, silent)
     assert not outage.is_probably_isolated(1, [lost(number, "refused") for number in range(3)])
+
+
+def lose_role(history: History, reason: str) -> None:
+    history.handle_event(ev.MemberDescribed(OWN, "", {}, ev.FIRST_HAND, "", {"writes": "6379"}), BEGAN)
+    history.handle_event(ev.RoleChanged("primary", "lost", {"writes": "6379"}, reason), BEGAN)
+
+
+def test_a_lost_role_has_one_line_with_its_reason() -> None:
+    history, _ = make_history()
+    reasons = ["timeout; no answer", "in recovery"]
+    for reason in reasons:
+        lose_role(history, reason)
+    wanted = [f"lost the role primary (unset writes): {reason}" for reason in reasons]
+    restored, _ = make_history(restored=history)
+    assert [line.what for line in build_timeline(restored.entries_by_id())] == wanted
+
+
+def test_a_lost_role_outlasts_routine_changes_of_tags() -> None:
+    history, _ = make_history()
+    lose_role(history, "in recovery")
+    for load in range(100):
+        history.handle_event(ev.MemberDescribed(OWN, "", {"load": str(load)}, ev.FIRST_HAND, "", {}), BEGAN)
+    assert format_entries(history)[0].endswith("in recovery")

@@ -22,6 +22,7 @@ from tests.support.polling import wait_until
 WRITES = {"writes": "5432"}
 PRIMARY = {"run": "exec:is-primary", "sets_tags": WRITES}
 SETTING = 'checks.primary={run="exec:is-primary", sets_tags={writes=5432}}'
+GAINED = ev.RoleChanged("primary", "gained", WRITES, "the check passed")
 OFTEN = HealthSettings(every_s=0.001)
 RARELY = HealthSettings(every_s=3600)
 
@@ -62,11 +63,13 @@ class Database:
     def __init__(self):
         self.results = Queue()
         self.reports = []
+        self.events = []
         self.checker = HealthChecker(
             lambda *report: self.reports.append(report),
             print,
             self.reports.append,
             on_role_tags=self.reports.append,
+            on_role_change=self.events.append,
         )
 
     def run_check(self, spec, timeout_s):
@@ -111,6 +114,15 @@ def test_the_first_result_decides_and_later_only_consecutive_ones(database, keys
     assert all(report in ({}, WRITES) for report in database.reports)  # never a health report
 
 
+def test_each_change_is_one_event_and_a_loss_is_a_warning(database):
+    database.checker.configure({"primary": PRIMARY}, OFTEN)
+    database.answer("--")
+    assert not database.events
+    database.answer("++-+---")
+    assert database.events == [GAINED, ev.RoleChanged("primary", "lost", WRITES, "in recovery")]
+    assert [*map(ev.get_log_level, database.events)] == ["info", "warning"]
+
+
 def test_a_failure_is_confirmed_without_waiting_for_the_interval(database):
     database.checker.configure({"primary": PRIMARY}, RARELY)
     assert database.answer("+") == "+"
@@ -144,6 +156,7 @@ def test_the_start_waits_for_the_first_result_and_reports_nothing_before(databas
     database.results.put("+")
     start.get()
     assert database.reports == [{}, WRITES]  # no check is starting
+    assert database.events == [GAINED]
 
 
 def test_a_check_that_hangs_does_not_hold_up_the_start(database, monkeypatch):
@@ -166,6 +179,8 @@ def test_a_reload_keeps_a_role_only_with_the_same_tags(database, checks, tags):
     database.answer("+")
     database.checker.configure(checks, RARELY)
     assert database.reports[-1] == tags
+    losses = [(each.change, each.tags, "reload" in each.reason) for each in database.events[1:]]
+    assert losses == ([] if tags else [("lost", WRITES, True)])
 
 
 def test_a_health_check_that_becomes_a_role_check_stops_failing(database):
