@@ -42,6 +42,7 @@ class Index(Enum):
     HOSTS = auto()
     SERVICE = auto()
     FORMER = auto()  # by service: the former members whose instances are no longer reported
+    PORTLESS = auto()  # by service: the members that have its tags, but none of its port tags
     EXPECTED = auto()  # only "": the members that left and are expected back, which /sd keeps
     NAME = auto()
     ADDRESS = auto()  # by `Address.label`
@@ -126,7 +127,8 @@ class Directory:
         """Report a service's instances. May yield to other greenlets."""
         topic = (Index.SERVICE, service.name)
         if not self.revision_of(topic):
-            return report_empty_service(service, self.list_hosts((Index.FORMER, service.name)))
+            former = self.list_hosts((Index.FORMER, service.name))
+            return report_empty_service(service, former, self.list_hosts((Index.PORTLESS, service.name)))
         is_declared = service.name in self._declared_checks
         return self.remember(
             (service, is_declared),
@@ -258,6 +260,10 @@ class Directory:
                 topics.update([ALL_SERVICES, (Index.SERVICE, service.name)])
             elif _has_had_instance(view, service):
                 topics.add((Index.FORMER, service.name))
+            elif (
+                service.tags and not view.tombstone_status and service.accepts_certified(view.certified_tags)
+            ):
+                topics.add((Index.PORTLESS, service.name))
         return topics
 
     def _touch(self, topics: Iterable[Topic], *, only_state: bool = False) -> None:

@@ -2,6 +2,8 @@
 
 import pickle
 
+from gossip import Member
+from gossip.core.views.selection import Policy, Service
 from tests.compat.released_version import PREVIOUS, run_there
 
 BUILD = """
@@ -24,6 +26,14 @@ received = pickle.loads(bytes.fromhex(input())).member
 assert (received.availability, received.policy) == (member.availability, member.policy)
 print(pickle.dumps(event).hex())
 """
+
+
+def test_the_release_reads_a_member_of_a_node_with_a_single_service():
+    member = Member("10.0.0.7:5001", policy=Policy(services=(Service("primary", single=True),)))
+    program = "import pickle; print(pickle.loads(bytes.fromhex(input())).address)"
+    assert (
+        run_there(PREVIOUS.commit, "-c", program, text=pickle.dumps(member).hex()).strip() == member.address
+    )
 
 
 def test_an_event_about_a_drained_member_is_read_in_both_directions():

@@ -786,6 +786,7 @@ SERVICE_KEYS: Final[Mapping[str, SettingType]] = {  # of a [services.NAME] table
     ),
     "fail_open": SettingType("fail_open", FailOpen),
     "certified": SettingType("certified", bool),
+    "single": SettingType("single", bool),
     "consul_tags": SettingType(
         "consul_tags",
         tuple[str, ...],

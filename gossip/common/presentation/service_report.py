@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gossip.common.presentation import member_text
 from gossip.common.presentation.outage_text import abbreviate_names, format_host_name
@@ -15,7 +16,13 @@ from gossip.common.util.slices import in_slices
 from gossip.core.views.fallback import FallbackFailure
 from gossip.core.views.models import MemberView, find_policy
 from gossip.core.views.selection import Policy, Query, Service, Tier
-from gossip.core.views.services import Instance, list_instances, select_instances
+from gossip.core.views.services import (
+    Instance,
+    list_claimants,
+    list_eligible,
+    list_instances,
+    select_instances,
+)
 from gossip.core.wire.address import Address
 
 _REMOVALS: Final = {
@@ -32,7 +39,7 @@ class InstanceReport(Struct, frozen=True, omit_defaults=True):
     member: the gossip address of the member that runs it.
     address: `ip:port`, or only the IP if the service has no port tag; `port` is then 0.
     is_listed: whether service discovery returns it.
-    health: one word, such as "healthy", "unhealthy", "drained" or "dead". `reason` gives the cause, or "".
+    health: one word, such as "healthy", "unhealthy", "contested" or "dead". `reason` gives the cause, or "".
     is_fallback: whether only its fallback check lists it. `health` is then that of its node.
     is_impaired: whether it is listed although it is failing, starting or drained, as the settings may ask.
     """
@@ -55,6 +62,8 @@ class ServiceReport(Struct, frozen=True, omit_defaults=True):
     fallback: how many of the `healthy` instances count only because of their fallback check.
     former: if there is no instance, the number of former members that had one, by status.
     fallback_failures: only `services` fills this in, because it changes without any change of a host.
+    rivals: the names of the hosts that compete for a `single` service. None of them counts as `healthy`.
+    portless: if there is no instance, the names of the members that have the service's tags, but no port.
     """
 
     name: str
@@ -66,10 +75,14 @@ class ServiceReport(Struct, frozen=True, omit_defaults=True):
     fallback: int = 0
     former: Mapping[str, int] = {}
     fallback_failures: tuple[FallbackFailure, ...] = ()
+    rivals: tuple[str, ...] = ()
+    portless: tuple[str, ...] = ()
 
 
-def report_empty_service(service: Service, former: Sequence[MemberView]) -> ServiceReport:
-    """Report a service without instances, and name the `former` members that had one."""
+def report_empty_service(
+    service: Service, former: Sequence[MemberView] = (), portless: Sequence[MemberView] = ()
+) -> ServiceReport:
+    """Report a service without instances. Name the `former` members that had one, and the `portless` ones."""
     by_status: dict[str, list[str]] = {}
     for view in former:
         by_status.setdefault(view.status, []).append(format_host_name(view, escape_text))
@@ -77,9 +90,23 @@ def report_empty_service(service: Service, former: Sequence[MemberView]) -> Serv
     for status, names in by_status.items():
         verb = "has" if len(names) == 1 else "have"
         causes.append(f"{abbreviate_names(names)} {verb} {_REMOVALS[status]}")
+    if portless:
+        verb = "lacks" if len(portless) == 1 else "lack"
+        tags = escape_text(" or ".join(service.port_tags))
+        causes.append(f"{_abbreviate_hosts(portless)} {verb} the port tag {tags}")
     counts = {status: len(names) for status, names in by_status.items()}
     summary = "; ".join(causes) or "no member matches"
-    return ServiceReport(service.name, str(service), 0, 0, summary, [], former=counts)
+    return ServiceReport(
+        service.name, str(service), 0, 0, summary, [], former=counts, portless=_list_names(portless)
+    )
+
+
+def _list_names(hosts: Iterable[MemberView]) -> tuple[str, ...]:
+    return tuple(view.name or view.address for view in hosts)
+
+
+def _abbreviate_hosts(hosts: Iterable[MemberView]) -> str:
+    return abbreviate_names([format_host_name(view, escape_text) for view in hosts])
 
 
 def advise_on_lost_nodes(report: ServiceReport, hosts: Iterable[MemberView]) -> str:
@@ -87,12 +114,9 @@ def advise_on_lost_nodes(report: ServiceReport, hosts: Iterable[MemberView]) -> 
 
     It needs one if it has lost all its nodes, or if its fallback check was given up for any of `hosts`.
     """
-    abandoned = [
-        format_host_name(view, escape_text) for view in hosts if report.name in view.abandoned_services
-    ]
-    if abandoned:
+    if abandoned := [view for view in hosts if report.name in view.abandoned_services]:
         return (
-            f"start gossipd on {abbreviate_names(abandoned)}, or repair the connection to its port; "
+            f"start gossipd on {_abbreviate_hosts(abandoned)}, or repair the connection to its port; "
             "the fallback check was given up there, so only a node's return brings its host back"
         )
     conditions = {each.health for each in report.instances} | report.former.keys()
@@ -100,8 +124,9 @@ def advise_on_lost_nodes(report: ServiceReport, hosts: Iterable[MemberView]) -> 
         return ""
     if report.listed:
         return "start gossipd on these hosts, or repair the connection to its port"
+    lost = "the lost hosts" if report.portless else "these hosts"
     return (
-        "start gossipd on these hosts; without it, an instance is listed only while it passes "
+        f"start gossipd on {lost}; without it, an instance is listed only while it passes "
         f"services.{report.name}.fallback_check"
     )
 
@@ -115,21 +140,39 @@ def report_service(
     """
     instances = list_instances(service, in_slices(hosts))
     if not instances:
-        return report_empty_service(service, [])
+        return report_empty_service(service)
     listed = {(each.member.host_id, each.port_tag) for each in select_instances(service, instances, policy)}
-    healthy = sum(each.is_healthy for each in instances)
-    rows = [
-        _report_instance(service, each, is_listed=(each.member.host_id, each.port_tag) in listed)
-        for each in in_slices(instances)
-    ]
-    summary = f"{healthy} of {len(rows)} healthy"
-    if fallback := sum(declares_check and each.is_fallback for each in instances):
+    eligible = list_eligible(service, instances, policy)
+    healthy = sum(each.is_healthy for each in eligible)
+    claimants = list_claimants(service, instances, policy) if service.single else []
+    rivals = claimants if len(claimants) > 1 else []
+    rows = []
+    for each in in_slices(instances):
+        row = _report_instance(service, each, is_listed=(each.member.host_id, each.port_tag) in listed)
+        rows.append(_explain_rivalry(row, each, claimants) if service.single and each.is_qualified else row)
+    summary = f"{_abbreviate_hosts(rivals)} compete" if rivals else f"{healthy} of {len(rows)} healthy"
+    if fallback := sum(declares_check and each.is_fallback for each in eligible):
         summary += f", {fallback} only by the fallback check"
     if not listed:
         summary += ", so discovery returns nothing"
     elif len(listed) > healthy:
         summary += f", but discovery returns {len(listed)}"
-    return ServiceReport(service.name, str(service), healthy, len(listed), summary, rows, fallback)
+    return ServiceReport(
+        service.name, str(service), healthy, len(listed), summary, rows, fallback, rivals=_list_names(rivals)
+    )
+
+
+def _explain_rivalry(
+    row: InstanceReport, instance: Instance[MemberView], claimants: Sequence[MemberView]
+) -> InstanceReport:
+    """Return the row of a `single` service's qualified instance, naming any hosts that keep it out."""
+    others = [view for view in claimants if view is not instance.member]
+    if not others:
+        return row
+    relation = "competes with" if len(others) < len(claimants) else "outranked by"
+    health = "contested" if row.health == "healthy" else row.health
+    names = abbreviate_names(_list_names(others))
+    return replace(row, health=health, reason=f"{relation} {names}", is_fallback=False)
 
 
 def _report_instance(service: Service, instance: Instance[MemberView], *, is_listed: bool) -> InstanceReport:

@@ -183,6 +183,7 @@ class NodeViews:
                         "port_tag": each.port_tags,
                         "fail_open": each.fail_open,
                         **({"certified": True} if each.certified else {}),
+                        **({"single": True} if each.single else {}),
                     }
                     for each in services
                 }

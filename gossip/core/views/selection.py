@@ -57,7 +57,8 @@ class Service(NamedTuple):
     """A named query, from `[services.NAME]`. `tags` is as in `Query`.
 
     A member has one instance for each of the `port_tags` that it has. `fail_open`, unless None, overrides the
-    node's policy. With `certified`, a member's certificate must bind all of `tags`.
+    node's policy. With `certified`, a member's certificate must bind all of `tags`. With `single`, at most
+    one host is listed (`services.py`).
     """
 
     name: str
@@ -65,6 +66,11 @@ class Service(NamedTuple):
     port_tags: tuple[str, ...] = ()
     fail_open: FailOpen | None = None
     certified: bool = False
+    single: bool = False
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickle without `single`, which 0.18.0 would refuse. No selection reads an unpickled policy."""
+        return Service, (self.name, self.tags, self.port_tags, self.fail_open, self.certified)
 
     def __str__(self) -> str:
         query = Query(self.tags, (" or ".join(self.port_tags),) if self.port_tags else ())
@@ -305,6 +311,7 @@ def read_services(tables: Mapping[str, Mapping[str, Any]]) -> tuple[Service, ...
             port_tags=tuple(table.get("port_tag", ())),
             fail_open=table.get("fail_open"),
             certified=table.get("certified", False),
+            single=table.get("single", False),
         )
         for name, table in sorted(tables.items())
     )

@@ -3,9 +3,13 @@
 An instance is a member at one of the service's port tags. It keeps only the member's problems that affect the
 service at that port, so `select` can choose among instances exactly as it does among members. A passing
 fallback check replaces what gossip knows of the member's connectivity, but none of those problems.
+
+A `single` service lists no host while two qualify, because a refused write can be repeated, but one that the
+wrong host has accepted is lost. A host whose node runs outranks one that is only presumed, departed or kept
+by a fallback check, whose tags may be out of date.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
 from gossip.core.views.selection import (
@@ -61,6 +65,11 @@ class Instance[MemberT: Certifiable](NamedTuple):
         """Whether the host has said no for this instance, by a check or a drain."""
         return any(each.affects is None for each in self.availability.problems)
 
+    @property
+    def is_qualified(self) -> bool:
+        """Whether the instance can compete for a `single` service. A flapping or unreachable one can."""
+        return self.availability.base <= Tier.DEPARTED and not self.is_impaired
+
 
 def list_instances[MemberT: Certifiable](
     service: Service,
@@ -87,7 +96,33 @@ def list_instances[MemberT: Certifiable](
 
 
 def select_instances[MemberT: Certifiable](
-    service: Service, instances: Iterable[Instance[MemberT]], policy: Policy, query: Query = _NO_FILTER
+    service: Service, instances: Sequence[Instance[MemberT]], policy: Policy, query: Query = _NO_FILTER
 ) -> list[Instance[MemberT]]:
-    """Return those of a service's `instances` that discovery lists. `query` adds filters to the service's."""
-    return select(instances, query, policy.for_service(service))
+    """Return those of all a service's `instances` that discovery lists. `query` adds further filters."""
+    return select(list_eligible(service, instances, policy), query, policy.for_service(service))
+
+
+def list_eligible[MemberT: Certifiable](
+    service: Service, instances: Sequence[Instance[MemberT]], policy: Policy
+) -> Sequence[Instance[MemberT]]:
+    """Return the instances among which discovery chooses: for a `single` service, those of one host or none.
+
+    `instances` must be all of them. A further filter, such as a zone, would hide a rival in another zone.
+    """
+    if not service.single:
+        return instances
+    claimants = list_claimants(service, instances, policy)
+    return [each for each in instances if len(claimants) == 1 and each.member is claimants[0]]
+
+
+def list_claimants[MemberT: Certifiable](
+    service: Service, instances: Sequence[Instance[MemberT]], policy: Policy
+) -> list[MemberT]:
+    """Return the hosts that have the best claim to a `single` service, each once.
+
+    If no host qualifies, `fail_open` or `keep_ill` may still list some, and those must not be two either.
+    """
+    qualified = [each for each in instances if each.is_qualified]
+    running = [each for each in qualified if each.member.availability.base < Tier.DEPARTED]
+    best = running or qualified or select(instances, _NO_FILTER, policy.for_service(service))
+    return [*{id(each.member): each.member for each in best}.values()]

@@ -247,11 +247,11 @@ class TroubleFinder:
 
         The short delay does not run while an instance is starting, as after a deploy, nor before the service
         has had a healthy instance, as when a whole site boots. The long delay always runs, because a host in
-        a crash loop is starting again and again.
+        a crash loop is starting again and again. No start explains why two hosts compete.
         """
         name = name_problem("service_unhealthy", report.name)
         is_starting = any(each.health == "starting" for each in report.instances)
-        if report.name in self._has_served and not is_starting:
+        if report.rivals or (report.name in self._has_served and not is_starting):
             yield Trouble(name, report.summary, _AFTER_S["service_unhealthy"])
         yield Trouble(name, report.summary, _BOOT_S, part="boot")
 

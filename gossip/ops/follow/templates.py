@@ -31,7 +31,7 @@ from gossip.common.util.terminal import print_note
 from gossip.common.util.text_file import TEMPLATE_MAX, UnreadableError, read_text
 from gossip.common.util.typos import find_filter_typo
 from gossip.core.text import normalize_text, printable
-from gossip.core.views.selection import LIVE_STATUSES, Policy, Query, Tier, select
+from gossip.core.views.selection import LIVE_STATUSES, Availability, Policy, Query, Tier, select
 from gossip.core.wire.address import Address, parse_port
 from gossip.ops.follow import OUTPUT_MAX, FollowError
 
@@ -105,6 +105,7 @@ class Template:
         """
         self._service = service
         self._policy = Policy()  # of the view that is being rendered
+        self._hosts: Sequence[TemplateMember] = ()  # likewise, before any filter
         self._unsafe_texts: set[str] = set()  # the names and tags in that view that are not safe to write
         self._reported: set[str] = set()  # those of them that have had their warning
         self._path = list_shipped_directory("templates").get(name) or Path(expand_path(name))
@@ -151,6 +152,7 @@ class Template:
         if not members.everyone and (typo := next(filter(None, map(find_filter_typo, tags)), "")):
             raise TemplateError(f"no member has {printable(' and '.join(tags), 200)}: {typo}")
         self._policy = view.policy
+        self._hosts = pool
         texts = (text for row in view.rows for text in (row.name, *row.tags.values()))
         self._unsafe_texts = {*filter(_UNSAFE.search, texts)}
         self._reported &= self._unsafe_texts
@@ -159,7 +161,7 @@ class Template:
             service = self._policy.find_service(self._service)
             if service is None:
                 raise TemplateError(f"--service: {self._policy.describe_unknown_service(self._service)}")
-            members = list_service(members, service.name, self._policy)
+            members = list_service(members, service.name, self._policy, pool)
             if service.port_tags:
                 defaults["port_tag"] = None  # so that `at_port` in a template keeps each instance's port
         others = strip_managed_blocks(previous)
@@ -183,7 +185,7 @@ class Template:
 
     def _list_service(self, members: Iterable[TemplateMember], name: object) -> list[TemplateMember]:
         """Template filter `service`; see `list_service`."""
-        return list_service(members, str(name), self._policy)
+        return list_service(members, str(name), self._policy, self._hosts)
 
     def _make_safe(self, value: object) -> object:
         """Return an expression's value so that it cannot inject syntax, or raise ValueError."""
@@ -302,15 +304,18 @@ def tagged(members: Iterable[TemplateMember], *tags: str, **values: object) -> U
     return UsableMembers(pool, query._replace(tags=(*query.tags, *wanted)))
 
 
-def list_service(members: Iterable[TemplateMember], name: str, policy: Policy) -> UsableMembers:
+def list_service(
+    members: Iterable[TemplateMember], name: str, policy: Policy, hosts: Sequence[TemplateMember]
+) -> UsableMembers:
     """Template filter `service`: select the instances of a named service, each as a member at its port.
 
-    `policy` is the node's. Raises ValueError if the node defines no such service.
+    `policy` is the node's, and `hosts` are all that it knows, before any filter. Raises ValueError if the
+    node defines no such service.
     """
     service = policy.find_service(name)
     if service is None:
         raise ValueError(policy.describe_unknown_service(name))
-    from gossip.core.views.services import list_instances
+    from gossip.core.views.services import list_eligible, list_instances
 
     pool, query = _resume_selection(members)
     instances = [
@@ -323,6 +328,12 @@ def list_service(members: Iterable[TemplateMember], name: str, policy: Policy) -
         )
         for each in list_instances(service, pool)
     ]
+    if service.single:  # the other hosts stay in the pool, for `everyone` and `monitored`
+        eligible = {each.member.id for each in list_eligible(service, list_instances(service, hosts), policy)}
+        excluded = Availability(Tier.EXCLUDED)
+        instances = [
+            each if each.id in eligible else replace(each, availability=excluded) for each in instances
+        ]
     return UsableMembers(instances, query or Query())
 
 

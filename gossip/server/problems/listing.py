@@ -177,20 +177,25 @@ def _find_service_problems(state: ClusterState) -> Iterator[Problem]:
 def _describe_unhealthy_service(report: ServiceReport, tombstones: Sequence[MemberView]) -> Problem:
     from gossip.common.presentation.service_report import advise_on_lost_nodes  # most nodes have no service
 
+    summary = f"Service {report.name} has no healthy instance"
     detail = report.summary
     see_instances = f"{quote_command(f'services {report.name}')} shows what is wrong with each instance"
-    if advice := advise_on_lost_nodes(report, tombstones):
+    if report.rivals:
+        summary = f"Service {report.name} allows a single host, but {len(report.rivals)} qualify"
+        remedy = "demote, drain or retire all but one of them"
+    elif advice := advise_on_lost_nodes(report, tombstones):
         remedy = advice
         if any(each.health not in ("left", "dead") for each in report.instances):
             remedy = f"{see_instances}; {advice}"
     elif report.instances:
         remedy = see_instances
+    elif report.portless:
+        remedy = f"run {quote_command('checks')} on those hosts if a role check sets the tag, or else add it"
     elif report.former:
         remedy = f"{quote_command('members')} shows what has happened to each host"
     else:
         detail = f"no member matches {escape_text(report.query)}"
         remedy = f"start a host with these tags, or correct services.{report.name}"
-    summary = f"Service {report.name} has no healthy instance"
     return Problem("service_unhealthy", "error", report.name, summary, detail, remedy)
 
 

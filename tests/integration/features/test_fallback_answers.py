@@ -410,3 +410,13 @@ def test_the_hosts_of_a_service_without_instances_are_named():
     for host in (ONE, TWO):
         act(site.world, OWN, "retire", host)
     assert read_problem().detail == "no member matches role=web at port http"
+
+
+def test_a_lost_role_is_not_blamed_on_the_settings():
+    site = Site("services.db={tags={role='web'}, port_tag='writes'}")
+    (problem,) = read_problems(site)
+    assert "one and two lack the port tag writes" in problem.message
+    assert "role check" in problem.remedy and "services.db" not in problem.remedy
+    act(site.world, ONE, "set_tags", {"writes": "6379"})
+    site.watch(2)
+    assert not read_problems(site)

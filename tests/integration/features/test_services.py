@@ -252,3 +252,19 @@ def test_services_names_a_host_that_is_omitted_only_for_case_or_port(tags, why):
     site = make_site("", sets=[f"tags.{each}" for each in tags.split()])
     omitted = [line for line in run_command(site, "services").lines if "omitted" in line]
     assert omitted == ([f"  {OWN} is omitted: {why}"] if why else [])
+
+
+@pytest.mark.parametrize(
+    ("hosts", "service", "summary"),
+    [
+        (["no-redis"], "tags={role='web'}", "10.1.0.1:5001 lacks the port tag redis"),
+        (["no-redis"] * 2, "tags={role='web'}", "10.1.0.1:5001 and 10.1.0.2:5001 lack the port tag redis"),
+        (["no-redis left"], "tags={role='web'}", "no member matches"),
+        (["no-redis"], "tags={role='db'}", "no member matches"),
+        (["no-redis"], "tags={role='web'}, certified=true", "no member matches"),
+        (["no-redis"], "tags={}", "no member matches"),  # every member would be named
+    ],
+)
+def test_a_service_without_instances_names_the_members_that_lack_only_its_port(hosts, service, summary):
+    site = make_site(*hosts, sets=[f"services.db={{{service}, port_tag='redis'}}"])
+    assert run_command(site, "services db").lines[0].endswith(f": {summary}")

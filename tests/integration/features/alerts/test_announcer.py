@@ -55,9 +55,9 @@ class Site:
         self.announcer = ProblemAnnouncer(self.lb.daemon)
         self.announcer.close()  # the test polls
 
-    def start_web(self, name="web", port=80):
+    def start_web(self, name="web", port=80, health="healthy"):
         web = self._start(*free_addresses(1), self._address, name=name, tags={"http": str(port)})
-        self.wait_for(name, "healthy")
+        self.wait_for(name, health)
         wait_until(lambda: web.daemon.stats().streams, "a stream")
         return web
 
@@ -564,3 +564,14 @@ def test_a_starting_host_beside_a_drained_one_is_no_problem(site):
     site.wait_for("web", "starting")
     site.wait_for("spare", "drained")
     assert site.after(50) == []
+
+
+def test_hosts_that_compete_are_named_after_twenty_seconds_even_at_first(site):
+    configure(site.lb, "services.shop.single=true")
+    site.start_web("db-1")
+    second = site.start_web("db-2", health="contested")
+    assert (site.after(19), site.after(1)) == ([], [EMPTY])
+    assert "db-1 and db-2 compete" in site.lb.daemon.member(site.lb.address).problems[0].why
+    second.daemon.drain("")
+    site.wait_for("db-1", "healthy")
+    assert site.after(0) == []
