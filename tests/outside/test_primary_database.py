@@ -1,10 +1,8 @@
-"""The manual's recipe for a primary database, with real Redis servers."""
+"""The manual's recipe for a primary database, with real Redis servers and without Sentinel."""
 
 import re
 import socket
-import time
 from contextlib import ExitStack, contextmanager
-from itertools import groupby
 from threading import Event, Thread
 
 import dns.message
@@ -50,7 +48,7 @@ class Client:
 
     @contextmanager
     def writing(self):
-        """Yield a growing list with each attempt's time, the IPs that it got, and whether it wrote."""
+        """Yield a growing list with the IPs that each attempt got, and whether it wrote."""
         attempts = []
         stop = Event()
 
@@ -58,7 +56,7 @@ class Client:
             while not stop.wait(0.02):
                 ips = self.look_up()
                 reply = ask_redis(ips[0], self.ports[1], "INCR orders") if ips else ""
-                attempts.append((time.monotonic(), ips, reply.startswith(":")))
+                attempts.append((ips, reply.startswith(":")))
 
         thread = Thread(target=write)
         thread.start()
@@ -111,25 +109,20 @@ def test_a_redis_primary_moves_and_outlasts_a_rolling_restart(spawn, tmp_path):
                 primary = IPS[number % len(IPS)]
                 promote(primary)
                 expected = ([primary], True)
-                wait_until(lambda expected=expected: attempts and attempts[-1][1:] == expected, "a write")
-        overlaps = [
-            [*run] for is_double, run in groupby(attempts, lambda each: len(each[1]) > 1) if is_double
-        ]
-        longest_s = max((run[-1][0] - run[0][0] for run in overlaps), default=0)
-        print(f"two primaries were listed {len(overlaps)} times, for at most {longest_s:.2f} s")
-        assert longest_s <= 1
+                wait_until(lambda expected=expected: attempts and attempts[-1] == expected, "a write")
+        assert max(len(ips) for ips, _ in attempts) == 1
 
         with client.writing() as attempts:
             for ip in IPS:
                 assert nodes[ip].stop() == 0
                 nodes[ip] = start_gossipd(ip)
                 wait_for_members([balancer, *nodes.values()])
-        assert {(*ips, has_written) for _, ips, has_written in attempts} == {(primary, True)}
+        assert {(*ips, has_written) for ips, has_written in attempts} == {(primary, True)}
         assert not balancer.events("people_told") and not balancer.events("member_ill")
 
         assert ask_redis(primary, port, f"REPLICAOF {IPS[0]} {port}").startswith("+OK")
         (alert,) = balancer.wait_event("people_told")
-        assert "primary" in alert["text"] and client.look_up() == []
+        assert "lack the port tag writes" in alert["text"] and client.look_up() == []
 
         with socket.create_connection((IPS[1], port)) as connection:
             connection.sendall(b"SHUTDOWN NOSAVE\r\n")
