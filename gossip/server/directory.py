@@ -260,9 +260,7 @@ class Directory:
                 topics.update([ALL_SERVICES, (Index.SERVICE, service.name)])
             elif _has_had_instance(view, service):
                 topics.add((Index.FORMER, service.name))
-            elif (
-                service.tags and not view.tombstone_status and service.accepts_certified(view.certified_tags)
-            ):
+            elif _lacks_only_port(view, service):
                 topics.add((Index.PORTLESS, service.name))
         return topics
 
@@ -302,6 +300,14 @@ def _has_had_instance(view: MemberView, service: Service) -> bool:
     if view.tombstone_status is None or view.successor:
         return False
     return bool(list_instances(service._replace(certified=False), [view]))
+
+
+def _lacks_only_port(view: MemberView, service: Service) -> bool:
+    """Return whether a host that matches a service's tags, but has no instance, would have one with a port.
+
+    A service without tags matches every member, and a list of them all would explain nothing.
+    """
+    return bool(service.tags) and not view.tombstone_status and service.accepts_certified(view.certified_tags)
 
 
 def _sort_key(host: HostId) -> str:
