@@ -260,7 +260,7 @@ class Directory:
                 topics.update([ALL_SERVICES, (Index.SERVICE, service.name)])
             elif _has_had_instance(view, service):
                 topics.add((Index.FORMER, service.name))
-            elif _lacks_only_port(view, service):
+            elif _is_portless(view, service):
                 topics.add((Index.PORTLESS, service.name))
         return topics
 
@@ -302,7 +302,7 @@ def _has_had_instance(view: MemberView, service: Service) -> bool:
     return bool(list_instances(service._replace(certified=False), [view]))
 
 
-def _lacks_only_port(view: MemberView, service: Service) -> bool:
+def _is_portless(view: MemberView, service: Service) -> bool:
     """Return whether a host that matches a service's tags, but has no instance, would have one with a port.
 
     A service without tags matches every member, and a list of them all would explain nothing.
