@@ -262,7 +262,7 @@ def test_an_unusable_data_dir_is_a_one_line_error(tmp_path: Path) -> None:
 
 def test_without_a_package_there_is_a_one_line_hint(tmp_path: Path) -> None:
     ended = _run(tmp_path, "--check-config", python=("-S",))
-    assert ended.stderr.startswith("gossipd: No module named 'gevent'; run `make install`, or `")
+    assert ended.stderr.startswith("gossipd: No module named 'msgspec'; run `make install`, or `")
     assert ended.stderr.endswith(" -r requirements/node.txt`\n")
     assert (ended.returncode, ended.stdout) == (1, "")
     ended = _run(tmp_path, "follow", "--template", "nginx", "--output", "-", python=("-S",))
