@@ -9,10 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from gossip.common.config.secret_file import format_secrets, generate_secret
 from gossip.common.control.client import ControlClient
 from gossip.common.control.sockets import connect
 from tests.support.polling import wait_until
-from tests.support.processes import HeadlessNode, Spawn, copy_program, free_ports
+from tests.support.processes import HeadlessNode, ImportLoggingNode, Spawn, copy_program, free_ports
 
 type Upgraded = tuple[HeadlessNode, ControlClient]
 WITH_FEATURES = """
@@ -94,3 +95,16 @@ def test_the_rest_asks_for_a_restart(upgraded: Upgraded, tmp_path: Path) -> None
     wait_until(lambda: node.stdout.count('"reload_refused"') == 2)
     assert client.request(do="run", line="stop")["ok"]
     assert node.popen.wait() == 0
+
+
+def test_a_reload_with_a_changed_secret_imports_no_library(spawn, tmp_path):
+    secret = tmp_path / "secret"
+    secret.touch(0o600)
+    secret.write_text(format_secrets([generate_secret()]))
+    node = spawn(ImportLoggingNode, free_ports(1)[0], "--secret", str(secret))
+    node.wait_event("control_opened")
+    before = len(node.imported())
+    secret.write_text(f"{secret.read_text()}\n# edited\n")
+    node.popen.send_signal(signal.SIGHUP)
+    node.wait_event("user_command", outcome="ok")
+    assert not [name for name in node.imported()[before:] if name.startswith("gevent.")]

@@ -66,6 +66,10 @@ class Pass(NamedTuple):
     cas: tuple[LoadedCertificate, ...]
 
 
+IssuerReply = Pass | str  # from the child of `issuer.py`; a string says what is wrong with its input
+DELIMITER_VARIABLE: Final = "GOSSIPD_REPLY_DELIMITER"
+
+
 class Crl(Struct, frozen=True):
     """A CRL with a verified signature."""
 

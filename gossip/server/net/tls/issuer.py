@@ -3,18 +3,20 @@
 The work needs `cryptography`, whose own copy of OpenSSL would add 12 MiB to a node for as long as it runs.
 
 The child is `gossipd.py --issue-certificate IP`, with the node's `sys.path`; `issuer_child` is that side. It
-reads the file's text on standard input, and writes a `Reply` in MessagePack. A delimiter of the node's choice
-encloses the reply, because start-up code such as `sitecustomize` may print too. After an upgrade, a running
-node starts the new version's child, so fields may be added to the reply but not changed.
+reads the file's text on standard input, and writes an `IssuerReply` in MessagePack. A delimiter of the node's
+choice encloses the reply, because start-up code such as `sitecustomize` may print too. After an upgrade, a
+running node starts the new version's child, so fields may be added to the reply but not changed.
 """
 
 import os
-import subprocess  # noqa: TID251 - see `_choose_popen`
+import subprocess  # noqa: TID251 - only where no node runs
 import sys
 from contextlib import suppress
 from functools import lru_cache
 from typing import Final
 
+import gevent.fileobject  # `Popen` would import it during a reload, after an upgrade may have removed it
+import gevent.subprocess
 from msgspec import DecodeError, msgpack
 
 from gossip.common.config.secret_file import PASS_PREFIX
@@ -22,11 +24,8 @@ from gossip.common.util.program import ROOT
 from gossip.common.util.running_node import must_yield
 from gossip.core.redaction import SECRET_PREFIX
 from gossip.core.text import describe_error, printable
-from gossip.server.net.tls.certificates import Pass
+from gossip.server.net.tls.certificates import DELIMITER_VARIABLE, IssuerReply, Pass
 
-Reply = Pass | str  # a string says what is wrong with the text
-
-DELIMITER_VARIABLE: Final = "GOSSIPD_REPLY_DELIMITER"
 _TIMEOUT_S: Final = 120.0  # the child needs a fraction of a second, but the host may be saturated
 _KILL_WAIT_S: Final = 2.0
 _ERROR_MAX: Final = 300
@@ -49,9 +48,10 @@ def run_issuer(text: str, host: str) -> Pass:
     Raise ValueError if the text is malformed, and IssuerError if the child fails. In a running node, only
     the calling greenlet blocks.
     """
+    start = gevent.subprocess.Popen if must_yield() else subprocess.Popen
     delimiter = os.urandom(16).hex()
     try:
-        child = _choose_popen()(
+        child = start(
             [sys.executable, *_interpreter_options(), str(ROOT / "gossipd.py"), "--issue-certificate", host],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
@@ -78,21 +78,12 @@ def run_issuer(text: str, host: str) -> Pass:
         raise IssuerError(f"ended with exit status {child.returncode} ({why})")
     try:
         _, encoded, _ = stdout.split(delimiter.encode())
-        reply: Reply = msgpack.decode(encoded, type=Reply)
+        reply: IssuerReply = msgpack.decode(encoded, type=IssuerReply)
     except DecodeError, ValueError:
         raise IssuerError("sent a reply that this node cannot read") from None
     if isinstance(reply, str):
         raise ValueError(reply)
     return reply
-
-
-def _choose_popen() -> type[subprocess.Popen[bytes]]:
-    """Return gevent's `Popen` in a running node, and otherwise the standard one."""
-    if not must_yield():
-        return subprocess.Popen
-    from gevent.subprocess import Popen
-
-    return Popen  # type: ignore[no-any-return]
 
 
 def _interpreter_options() -> list[str]:
