@@ -14,6 +14,8 @@ from itertools import combinations
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from gevent.monkey import is_anything_patched
+
 from gossip.common.config.checks import parse_check, parse_fallback_check
 from gossip.common.config.data_dir import find_abandoned_spools, make_private_directory
 from gossip.common.config.hooks import parse_hook
@@ -50,7 +52,9 @@ def find_contradictions(settings: Settings, unknown_keys: Collection[str] = ()) 
 
 
 def find_start_faults(settings: Settings, provided: Sequence[Path] = ()) -> Iterator[str]:
-    """Yield a line for each path that prevents a start here, once the `provided` directories exist."""
+    """Yield a line for each fault that prevents a start here, once the `provided` directories exist."""
+    if is_anything_patched():  # the node's threads and pollers would be gevent's
+        yield "Python was monkey-patched before gossipd started; move patch_all() out of sitecustomize.py"
     created = [*_list_own_directories(settings), *provided]
     for key, sink in list_sinks(settings.log):
         if sink.kind == "file" and sink.stream_fd is None:

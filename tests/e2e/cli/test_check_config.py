@@ -2,6 +2,7 @@
 
 import errno
 import os
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -378,3 +379,10 @@ def test_a_user_without_the_rights_of_the_service_is_told_to_run_as_root(
     monkeypatch.setattr("os.access", lambda path, *_, **__: str(path) != getattr(layout, denied))
     status, out, err = run([], capsys)
     assert (status, err) == (0, "") and "for the installed service, run as root" in out
+
+
+@pytest.mark.parametrize("option", ["--check-config", "--no-shell"])
+def test_a_python_that_was_patched_at_its_start_is_refused(tmp_path, option):
+    command = [sys.executable, "-m", "gevent.monkey", *GOSSIPD[1:], "--listen", f"{HOST}:{free_ports(1)[0]}"]
+    done = launch.run([*command, option], cwd=tmp_path)
+    assert done.returncode != 0 and "Python was monkey-patched before gossipd started" in done.stderr
