@@ -279,6 +279,25 @@ def test_the_check_takes_a_password_from_the_environment(databases, sentinel_pas
         database.kill("sentinel")
 
 
+def test_the_check_may_get_its_password_before_redis_does(databases):
+    databases[0].start("redis", REDIS_SETTINGS)
+    assert run_role_check(databases[0], REDISCLI_AUTH="sesame") is None
+
+
+def test_a_sentinel_with_another_password_does_not_fail_the_check(databases):
+    database = databases[0]
+    database.start("redis", f"{REDIS_SETTINGS}requirepass sesame")
+    database.start("sentinel", "requirepass other\n" + SENTINEL_SETTINGS.format(primary=database.host.ip))
+    assert run_role_check(database, REDISCLI_AUTH="sesame") is None
+
+
+def test_the_check_says_that_it_cannot_reach_the_host_that_sentinel_names(databases):
+    database, other, _ = databases
+    database.start("redis", REDIS_SETTINGS)
+    database.start("sentinel", SENTINEL_SETTINGS.format(primary=other.host.ip))
+    assert f"{other.host.ip}:6379: Connection refused" in run_role_check(database)
+
+
 def test_a_sentinel_that_hangs_does_not_fail_the_check(databases):
     database = databases[0]
     database.start("redis", REDIS_SETTINGS)
