@@ -20,7 +20,8 @@ class ProblemText(NamedTuple):
 _TEMPLATES: Final[Mapping[AnnouncedKind, ProblemText]] = {
     "service_unhealthy": ProblemText(
         "service {} has no healthy instance",
-        "repair the instances or the connection to them; `gossipd services` on that host shows which",
+        "repair the instances or the connection to them, or demote all but one if they compete; "
+        "`gossipd services` on that host shows which",
         "service {} no longer lacks a healthy instance",
     ),
     "service_fallback": ProblemText(

@@ -145,7 +145,8 @@ def report_service(
     eligible = list_eligible(service, instances, policy)
     healthy = sum(each.is_healthy for each in eligible)
     claimants = list_claimants(service, instances, policy) if service.single else []
-    rivals = claimants if len(claimants) > 1 else []
+    # Two failing hosts that only `fail_open` would list need a repair, not a demotion.
+    rivals = claimants if len(claimants) > 1 and any(each.is_qualified for each in instances) else []
     rows = []
     for each in in_slices(instances):
         row = _report_instance(service, each, is_listed=(each.member.host_id, each.port_tag) in listed)

@@ -190,7 +190,10 @@ def _describe_unhealthy_service(report: ServiceReport, tombstones: Sequence[Memb
     elif report.instances:
         remedy = see_instances
     elif report.portless:
-        remedy = f"run {quote_command('checks')} on those hosts if a role check sets the tag, or else add it"
+        remedy = (
+            f"if a role check sets the tag, run {quote_command('checks')} on those hosts; "
+            "if none does, the tag is missing, holds no port number, or is misspelt in port_tag"
+        )
     elif report.former:
         remedy = f"{quote_command('members')} shows what has happened to each host"
     else:

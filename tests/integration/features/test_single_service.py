@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from gossip.features.web.cluster_feed import build_service_rows
 from gossip.lab.sim.network import block_between
 from gossip.ops.follow.templates import Template
+from gossip.server.commands.registry import run_command
 from gossip.server.directory import Index
 from gossip.server.problems.cluster_state import read_alerting_state
 from gossip.server.problems.listing import read_problems
@@ -119,6 +120,11 @@ def test_the_reports_name_the_hosts_that_compete():
     assert (row.report.rivals, row.report.healthy) == (("one", "two"), 0)
 
 
+def test_two_failing_hosts_are_not_said_to_compete():
+    site = make_site("host", "host", sets=[SINGLE], fail_open=True)
+    assert run_command(site, "services shop").lines[0].endswith("healthy, so discovery returns nothing")
+
+
 def test_a_running_node_outranks_a_fallback_check_but_two_lost_nodes_compete():
     site = Site(SINGLE)
     site.world.kill(ONE)
@@ -131,6 +137,12 @@ def test_a_running_node_outranks_a_fallback_check_but_two_lost_nodes_compete():
     assert site.watch(25) == ["2", ""]
     act(site.world, OWN, "retire", TWO)
     assert site.watch(1) == ["1"]
+
+
+def test_the_remedy_allows_for_a_misspelt_port_tag():
+    (problem,) = read_problems(Site("services.shop.port_tag=htpp"))
+    assert "lack the port tag htpp" in problem.message
+    assert problem.remedy.endswith("misspelt in port_tag")
 
 
 def test_an_unreachable_host_competes():
