@@ -38,7 +38,7 @@ MAY_IMPORT = {
 INNER_LAYERS = {
     "common": {
         "util": "",
-        "addressing": "",
+        "addressing": "util",
         "presentation": "util",
         "control": "util",
         "config": "util addressing",
