@@ -63,6 +63,7 @@ ADDS: list[tuple[ev.Event, dict[str, float]]] = [
     (ev.UserEventReceived(PEER, "deploy", "v42"), {"user_events_total": 1}),
     (ev.QueryReceived(PEER, "uptime", ""), {"questions_total": 1}),
     (ev.OwnStateSet(1, 2, NOW), {"own_states_set_total": 1}),
+    (ev.RoleChanged("primary", "lost", {"writes": "6379"}, "exit status 1"), {"role_changes_total": 1}),
     (ev.OwnEntryRefuted(PEER, NOW, 1, NOW + 1), {"refutations_total": 1}),
     (ev.ClockJumped(3600.0, NOW), {"clock_jumps_total": 1}),
     (ev.NoInboundConnections(PEER), {"not_called_total": 1}),
