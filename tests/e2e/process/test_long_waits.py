@@ -190,7 +190,7 @@ def test_a_hanging_check(spawn, port, silent):
         health__timeout_s=60,
     )
     node = spawn(HeadlessNode, port, *options)
-    wait_until(lambda: (node.home / "begun").exists() and silent.connection_count)
+    wait_until(lambda: (node.home / "begun").exists() and silent.connection_count and answers(port))
     check_answers(port)
     assert node.stop() == 0
 
