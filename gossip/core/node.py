@@ -69,9 +69,11 @@ from gossip.core.states import Evidence
 from gossip.core.user_messages import (
     INTERNAL_NAME_PREFIX,
     QUERY_PREFIX,
+    READ_QUERY,
     UserMessage,
     UserMessages,
     parse_user_message,
+    require_user_name,
 )
 from gossip.core.views.convergence import ConvergenceTracker
 from gossip.core.views.inspection import LineIterator, TableInspection, inspect_table
@@ -634,7 +636,7 @@ class Node:
     ) -> Output:
         """Validate a user query from the IP `host`; `certificate_ips` is as in `handle_inbound_stream`.
 
-        The output has QueryReceived if the query should be answered, and ClientRefused if not.
+        The output has QueryReceived or ReadRequested if the query should be answered, or else ClientRefused.
         """
         query = parse_user_message(request)
         if query is None or not query.is_query:
@@ -647,6 +649,8 @@ class Node:
             problem = None if isinstance(received, UserMessage) else received
         if problem is not None:
             return Output(events=[ev.ClientRefused(host, problem)])
+        if query.name == READ_QUERY:
+            return self._finish(Output(events=[ev.ReadRequested(query.sender, query.text)]), now)
         return self._finish(Output(events=[ev.QueryReceived(query.sender, query.name, query.text)]), now)
 
     # Operator commands.
@@ -762,8 +766,7 @@ class Node:
 
         Raise ValueError, with a message for the user, if the event is invalid or over the rate limit.
         """
-        if name.startswith(INTERNAL_NAME_PREFIX):
-            raise ValueError(f"names that begin with {INTERNAL_NAME_PREFIX} are reserved for gossipd")
+        require_user_name(name)
         message = self.messages.create_event(name, text, tags, now)
         received = ev.UserEventReceived(self.local_record.address, name, text)
         out = Output(events=[received] if tags.items() <= self.local_record.tags.items() else [])

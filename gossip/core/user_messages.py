@@ -46,7 +46,8 @@ INTERNAL_NAME_PREFIX: Final = "gossipd:"  # reserved for messages that gossipd i
 RETIRE_QUERY: Final = f"{INTERNAL_NAME_PREFIX}retire"  # asks peers to forget a host that is permanently gone
 RETIRE_FORGOTTEN: Final = "forgotten"  # the answer if the peer forgot the host
 RETIRE_UNKNOWN: Final = "unknown"  # the answer if the peer did not know the host
-MAX_ANSWER_BYTES: Final = 8192
+READ_QUERY: Final = f"{INTERNAL_NAME_PREFIX}read"  # asks a peer to run a command that only reads
+MAX_ANSWER_BYTES: Final = 8192  # of a hook or a program
 _MAX_AGE_S = 60
 _MAX_PER_SENDER = 100
 _SHARED_QUOTA = 4096
@@ -77,7 +78,7 @@ _REJECTIONS: Final = {
 
 
 class _QuotaKey(NamedTuple):
-    """The unit of a quota. A sender's user events, queries and internal events are counted separately."""
+    """The unit of a quota. A sender's user events, internal events, reads and other queries count apart."""
 
     sender: Address
     is_query: bool
@@ -99,7 +100,8 @@ class UserMessage(NamedTuple):
     @property
     def quota_key(self) -> _QuotaKey:
         """The quota that this message counts against."""
-        return _QuotaKey(self.sender, self.is_query, self.is_internal and not self.is_query)
+        is_internal = self.name == READ_QUERY if self.is_query else self.is_internal
+        return _QuotaKey(self.sender, self.is_query, is_internal)
 
     @property
     def is_internal(self) -> bool:
@@ -110,6 +112,12 @@ class UserMessage(NamedTuple):
 def describe_size_error(what: str, payload: bytes, max_bytes: int) -> str:
     """Return an error message about `what` if `payload` exceeds `max_bytes`, or else ""."""
     return f"{what} is {len(payload)} bytes; the limit is {max_bytes}" if len(payload) > max_bytes else ""
+
+
+def require_user_name(name: str) -> None:
+    """Raise ValueError if the name of an event or query is reserved."""
+    if name.startswith(INTERNAL_NAME_PREFIX):
+        raise ValueError(f"names that begin with {INTERNAL_NAME_PREFIX} are reserved for gossipd")
 
 
 def find_refusal(sender: Address, own: Address, accept_from: tuple[str, ...]) -> str:

@@ -15,6 +15,10 @@ ADDITIONS: dict[str, str] = {
     "setting checks.NAME.sets_tags": "a replica is not a primary, but is healthy",
     "setting checks.NAME.warn_exit": "only the user knows whether a program's status 1 is a warning",
     "setting services.NAME.single": "only the user knows that writes to a second host would be lost",
+    **dict.fromkeys(
+        (f"shell {name} --on" for name in ("status", "checks", "history", "explain", "members", "services")),
+        "during an incident, the facts are on another host",
+    ),
     "shell history --since": "an incident has a time, and the last 20 entries may not reach back to it",
 }
 

@@ -57,7 +57,7 @@ MODULES = {
         address_watch banner hangup log_reload log_status network_wait parent run wiring
     """,
     "gossip.server": """
-        api check_config daemon drain_file feature_set overrides reload reload_steps
+        api check_config daemon drain_file feature_set overrides read_query reload reload_steps
         requirements restart_rules restore retire_query service_manager snapshot_file start_error tls_setup
     """,
     "gossip.server.commands": """

@@ -4,8 +4,10 @@ In addition, no input may raise anything but the parser's documented error, or t
 `tests/integration/test_parsers.py` tries a fixed set of inputs, and `make fuzz` searches for new ones.
 """
 
+import json
 import shlex
 from collections.abc import Callable
+from contextlib import suppress
 from functools import cache, partial
 from typing import Any, NamedTuple
 
@@ -27,6 +29,7 @@ from gossip.core.wire.address import Address, normalize_host_port, normalize_ip_
 from gossip.core.wire.binding import parse_binding
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.legacy_table import DecodedReply, EntryRules, decode_reply, parse_entry
+from gossip.core.wire.read_answer import encode_read_answer, parse_read_answer
 from gossip.core.wire.record import (
     MAX_NAME_CHARS,
     MAX_TAGS_BYTES,
@@ -297,7 +300,26 @@ def _tls_refusal(data: bytes) -> None:
     assert refusal is None or (data.startswith(b"#tls ") and refusal.detail.isprintable())
 
 
+def _read_answer(data: bytes) -> None:
+    """Whatever a member answers, its text is printable, and its JSON is one valid line."""
+    answer = parse_read_answer(data.decode("utf-8", "replace"))
+    if answer is not None:
+        raw = str(answer.json, "ascii")
+        assert "".join(
+            [*(line for line, _ in answer.lines), raw, answer.warning, answer.problem]
+        ).isprintable()
+        with suppress(RecursionError):
+            json.loads(raw or "null", parse_int=str, parse_constant=lambda name: 1 / 0)
+
+
 PARSERS = {
+    "read_answer": Parser(
+        _read_answer,
+        (
+            encode_read_answer(lines=[("ready  yes", ""), ("\x1b[2J\u202e", "bad")], warning="a\nb"),
+            encode_read_answer(json={"name": "db\n1", "problems": [1.5, None, True]}, problem="no"),
+        ),
+    ),
     "refusal": Parser(
         _tls_refusal, (b"#tls required\n", b"#tls not from ::1\n", b"#tls refused tls_revoked")
     ),

@@ -22,9 +22,10 @@ from gevent.server import StreamServer
 from gossip.client.subprocesses import GOSSIPD_SCRIPT, gossipd_command
 from gossip.common.util.system import raise_open_files_limit
 from gossip.core.membership.table import MemberTable
-from gossip.core.user_messages import QUERY_PREFIX
+from gossip.core.user_messages import QUERY_PREFIX, READ_QUERY
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.messages import ASK, MAX_REQUEST_BYTES, SAME, parse_pull
+from gossip.core.wire.read_answer import encode_read_answer
 from gossip.core.wire.record import RECORD_PREFIX, Record, parse_record
 from gossip.lab.load.target import HOST, free_ports, spawn_node, synthetic_members, synthetic_record
 from gossip.lab.load.usage import read_cpu_s
@@ -41,6 +42,7 @@ from tools.bench.servers import BenchError, measure_cpu_s, run_helper_process
 from tools.launcher import BASELINE_VERSION, unpack_baseline
 
 _MEMBERS = 1000
+_STATUS = encode_read_answer(lines=[("x" * 60, "")] * 10)  # as long as that of a node with a few problems
 _RECORDS_PER_S = 200
 _SETTLE_S = 10.0  # per node; excludes start-up, the first round and the first snapshot
 _IDLE_RATIO_MAX = 1.05  # features that are not in use should cost nothing
@@ -217,7 +219,8 @@ class SyntheticFleet:
         elif request.startswith(ASK):
             sock.sendall(record.line + b"\n")
         elif request.startswith(QUERY_PREFIX):
-            sock.sendall(b"#answer 2\nok")
+            answer = _STATUS if READ_QUERY.encode() in request else b"ok"
+            sock.sendall(b"#answer %d\n%s" % (len(answer), answer))
         elif digest := parse_pull(request.rstrip()):
             pairs = enumerate(zip(self._table.digests, digest.members, strict=True))
             differing = {bucket for bucket, (ours, theirs) in pairs if ours != theirs}

@@ -43,6 +43,7 @@ LINES = (
             *("members", "members app=s1", "members --gone", "status", "services", "checks", "table", "?"),
             *("explain {member}", "explain {departed}", "explain {node}", "history", "history --all"),
             *("pull {member}", "disagree", "blacklist", "trace {member}", "set", "tags", "help"),
+            "status --on *",
         )
         for option in ("", " --json")
     ),

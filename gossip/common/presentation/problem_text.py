@@ -21,7 +21,7 @@ _TEMPLATES: Final[Mapping[AnnouncedKind, ProblemText]] = {
     "service_unhealthy": ProblemText(
         "service {} has no healthy instance",
         "repair the instances or the connection to them, or demote all but one if they compete; "
-        "`gossipd services` on that host shows which",
+        "`gossipd services --on HOST` shows which",
         "service {} no longer lacks a healthy instance",
     ),
     "service_fallback": ProblemText(
@@ -66,7 +66,7 @@ _TEMPLATES: Final[Mapping[AnnouncedKind, ProblemText]] = {
     ),
     "reload_refused": ProblemText(
         "the latest reload was refused, so a restart may fail",
-        "correct the error that `gossipd status` on that host shows, and reload",
+        "correct the error that `gossipd status --on HOST` shows, and reload that host",
         "the settings load again",
     ),
 }

@@ -22,6 +22,8 @@ READ_ONLY_COMMANDS = (
     "?",
     "!",
 )
+# Commands that take `--on`, and that a node therefore runs for other members.
+REMOTE_COMMANDS = ("status", "checks", "history", "explain", "members", "services")
 # Commands that only read if they have no arguments.
 SHOWING_COMMANDS = ("state", "tags", "set", "adversary")
 # Commands that only make sense at a prompt. The command line accepts all others without `call`.

@@ -488,8 +488,9 @@ class Prompt:
     def _output_result(self, result: CommandResult, parsed: ParsedLine) -> None:
         """Print a result or redirect it as typed. Output taller than the terminal goes to the pager.
 
-        A failed result is always printed, and so is one that the pager fails to show.
+        A failed result without data is always printed, and so is one that the pager fails to show.
         """
+        has_output = result.ok or as_text.DATA in map(as_text.line_kind, result.lines)
         size = self._session.output.get_size()
         lines = result.lines
         if not parsed.operator:
@@ -498,10 +499,10 @@ class Prompt:
             wrapped = [output.wrap_line(line, size.columns) for line in lines]
             is_long = "\n".join(wrapped).count("\n") + 1 >= size.rows
             may_page = not (toolkit.is_dumb_terminal() or toolkit.has_typeahead(self._session.input))
-            pager = redirection.pager_command() if is_long and may_page and result.ok else ""
+            pager = redirection.pager_command() if is_long and may_page and has_output else ""
             if pager and self._redirect(wrapped, parsed._replace(operator="|", target=pager)):
                 return
-        if not (parsed.operator and result.ok):
+        if not (parsed.operator and has_output):
             self._print(lines, "" if result.ok else as_text.BAD)
             return
         self._redirect(lines, parsed)

@@ -7,6 +7,7 @@ from gossip.common.config.setting_types import parse_seconds
 from gossip.common.usage.selector import Selector, parse_selector
 from gossip.common.util.typos import find_filter_typo
 from gossip.core.text import printable
+from gossip.core.user_messages import require_user_name
 from gossip.core.views.models import MemberView, round_seconds
 from gossip.core.wire.address import is_in_networks
 from gossip.core.wire.record import matches_tags
@@ -149,6 +150,7 @@ def _ask(
         expected = f"expected --timeout SECONDS, more than 0 and at most {_TIMEOUT_MAX_S:g}"
         raise UsageError(f"{expected}; got {escape_input(timeout)}")
     try:
+        require_user_name(name)
         node.ask(name, " ".join(filter(None, words)), selector, timeout_s, on_response, only)
     except ValueError as error:
         raise CommandError(str(error)) from None

@@ -8,6 +8,7 @@ raises `CommandError`, and never prints. Help and completion are derived from th
 
 from collections.abc import Callable, Iterable, Sequence
 from itertools import takewhile
+from shlex import quote
 from typing import Any, Literal, NamedTuple
 
 from msgspec import Struct
@@ -378,8 +379,15 @@ def strip_comment(line: str) -> str:
 
 
 def command_in_line(line: CommandLine) -> Command:
-    """Return the command that a line starts with, or a placeholder with an empty name if there is none."""
-    return REGISTRY.get(next(iter(split_words(line)), ""), _UNKNOWN)
+    """Return the command that a line starts with, or a placeholder with an empty name if there is none.
+
+    With `--on`, the command waits for other members, and is described accordingly.
+    """
+    words = split_words(line)
+    spec = REGISTRY.get(next(iter(words), ""), _UNKNOWN)
+    if "on" in spec.options_by_name and any(word.partition("=")[0] == "--on" for word in words):
+        return replace(spec, progress="waiting for more answers", needs_all_members=True)
+    return spec
 
 
 def terminal_required_message(opens: str) -> str:
@@ -539,7 +547,11 @@ def _check_argument_count(spec: Command, args: Sequence[str]) -> None:
     if spec.arity[0] <= len(args) <= spec.arity[1]:
         return
     if spec.arity == NONE:
-        raise UsageError(f"{spec.name} takes no arguments, got {as_text.escape_input(' '.join(args))}")
+        problem = f"{spec.name} takes no arguments, got {as_text.escape_input(' '.join(args))}"
+        if "on" in spec.options_by_name:
+            options = " ".join(f"--on {quote(as_text.escape_input(word))}" for word in args)
+            problem += f"; to read other hosts, use {spec.name} {options}"
+        raise UsageError(problem)
     got = as_text.escape_input(" ".join(args)) if args else "nothing"
     is_name = len(args) > 1 and spec.usage.endswith("ADDRESS") and not any(":" in word for word in args)
     hint = ": give one node at a time, and quote a name that contains spaces" if is_name else ""

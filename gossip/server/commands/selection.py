@@ -111,6 +111,18 @@ def select_members(
     return [*hosts]
 
 
+def select_to_read(hosts: Sequence[MemberView], words: Sequence[str]) -> list[MemberView]:
+    """Return the hosts that the values of `--on` select. An unknown word is a name. Raise SelectorError.
+
+    Hosts that have left for good, such as yesterday's workers, count only if the words select nobody else.
+    """
+    selector, conditions = _parse_member_selection(hosts, words)
+    unknown = {*conditions} - STATE_WORDS - find_failing_checks(hosts)
+    named = selector._replace(names=(*selector.names, *unknown)).select(hosts, allow_parts=True)
+    found = _filter_by_health(named, [*{*conditions} - unknown])
+    return [view for view in found if view.status != "left" or view.expected_back] or found
+
+
 def _parse_member_selection(
     hosts: Sequence[MemberView], words: Sequence[str], tags: Sequence[str] = (), checks: Collection[str] = ()
 ) -> tuple[Selector, list[str]]:

@@ -8,25 +8,27 @@ from time import monotonic
 import gevent
 from gevent.pool import Pool
 
-from gossip.core.events import QueryReceived
+from gossip.common.util.slices import enable_time_slicing
+from gossip.core.events import QueryReceived, ReadRequested
 from gossip.core.node import Node
 from gossip.core.settings import LiveSettings
 from gossip.core.text import format_significant
-from gossip.core.user_messages import MAX_ANSWER_BYTES, describe_rejection
+from gossip.core.user_messages import MAX_ANSWER_BYTES, READ_QUERY, describe_rejection, parse_user_message
 from gossip.core.views.models import MemberView
 from gossip.core.wire.address import Address
+from gossip.core.wire.read_answer import encode_read_answer
 from gossip.server.api import QueryResponse
 from gossip.server.driver.handlers import Execute, find_refusal, now
 from gossip.server.driver.supervisor import Supervisor
 from gossip.server.driver.transport import Transport
-from gossip.server.net.connection import Connection
-from gossip.server.net.queries import QueryError, send_response, serve_query
+from gossip.server.net.connection import Connection, Credential
+from gossip.server.net.queries import QueryDeclinedError, QueryError, serve_query
 
 PENDING_QUERIES_MAX = 1024  # from other members, waiting for a hook or a program to answer
 _CONCURRENT_QUERIES_MAX = 256
 
-# Takes a query's sender, name and text, and whether the sender has the cluster secret. Raises QueryError.
-type AnswerQuery = Callable[[Address, str, str, bool], bytes]
+# Takes a query's sender, name and text, and the sender's credential. Raises QueryError.
+type AnswerQuery = Callable[[Address, str, str, Credential], bytes]
 
 
 class Queries:
@@ -56,6 +58,7 @@ class Queries:
         text: str,
         timeout_s: float,
         on_response: Callable[[QueryResponse], None],
+        max_bytes: int = MAX_ANSWER_BYTES,
     ) -> None:
         """Query `members` concurrently, and pass each outcome to `on_response` as it arrives. Blocks.
 
@@ -69,12 +72,16 @@ class Queries:
             answer = b""
             problem = ""
             try:
-                answer = self._ask_member(address, name, text, max(0.001, began + timeout_s - monotonic()))
+                left_s = max(0.001, began + timeout_s - monotonic())
+                answer = self._ask_member(address, name, text, left_s, max_bytes)
+            except QueryDeclinedError as error:
+                # Only a node that does not know reads declines one. The empty answer is invalid, and says so.
+                problem = "" if name == READ_QUERY else str(error)
             except QueryError as error:
                 problem = str(error)
             took_s = round(monotonic() - began, 3)
-            start = answer[:MAX_ANSWER_BYTES].decode("utf-8", "replace")
-            is_truncated = len(answer) > MAX_ANSWER_BYTES
+            start = answer[:max_bytes].decode("utf-8", "replace")
+            is_truncated = len(answer) > max_bytes
             return QueryResponse(address, view.name or "", start, problem, took_s, is_truncated)
 
         pool = Pool(_CONCURRENT_QUERIES_MAX)
@@ -86,41 +93,51 @@ class Queries:
             responses.kill()
             pool.kill()  # cancel the remaining queries if the caller was interrupted
 
-    def _ask_member(self, peer: Address, name: str, text: str, timeout_s: float) -> bytes:
+    def _ask_member(self, peer: Address, name: str, text: str, timeout_s: float, max_bytes: int) -> bytes:
         """Return the answer of one member, which may be this node, within `timeout_s`. Raise QueryError."""
         if peer == self._node.local_record.address:
             too_late = QueryError(f"no answer within {format_significant(timeout_s, 2)} s")
             with gevent.Timeout(timeout_s, too_late):
-                return self._answer(peer, name, text, False)
+                return self._answer(peer, name, text, "none")
         if self._node.table.record_of(peer) is None:
             raise QueryError("it is a legacy peer and does not support queries")
         line = self._node.messages.create_query(peer, name, text, now())
-        return self._transport.send_query(peer, line, timeout_s)
+        enable_time_slicing()  # for a long answer
+        return self._transport.send_query(peer, line, timeout_s, max_bytes)
 
     def serve(
         self, connection: Connection, client_ip: str, line: bytes, certificate_ips: frozenset[str] | None
     ) -> None:
         """Have the core verify an inbound query, then send the answer or the reason why there is none."""
         out = self._execute(self._node.handle_query(client_ip, line, now(), certificate_ips))
-        timeout_s = self._settings.current.listener.answer_timeout_s
-        query = next((event for event in out.events if isinstance(event, QueryReceived)), None)
-        if query is None or self._stopping.is_set():
-            why = "it is stopping"
-            if refusal := find_refusal(out):
-                why = f"it refused the query because {describe_rejection(refusal)}"
-            with suppress(OSError):  # the client has disconnected
-                send_response(connection, QueryError(why), timeout_s)
-            return
+        query = parse_user_message(line)
         tls = self._transport.tls
-        has_secret = tls is not None and tls.has_secret_credential(connection)
-        handler = partial(self._answer, query.sender, query.name, query.text, has_secret)
+        credential: Credential = "none" if tls is None else tls.find_credential(connection)
+
+        def answer() -> bytes:
+            if refusal := find_refusal(out):
+                raise QueryError(f"it refused the query because {describe_rejection(refusal)}")
+            is_accepted = any(isinstance(event, QueryReceived | ReadRequested) for event in out.events)
+            if query is None or not is_accepted or self._stopping.is_set():
+                raise QueryError("it is stopping")
+            if is_busy:
+                raise QueryError(f"it is busy with {PENDING_QUERIES_MAX} other queries")
+            return self._answer(query.sender, query.name, query.text, credential)
+
+        is_read = query is not None and query.name == READ_QUERY
+        is_busy = self._pending >= PENDING_QUERIES_MAX
         self._pending += 1
         try:
             with suppress(OSError):  # the client has disconnected
-                if self._pending > PENDING_QUERIES_MAX:
-                    busy = QueryError(f"it is busy with {PENDING_QUERIES_MAX} other queries")
-                    send_response(connection, busy, timeout_s)
-                else:
-                    serve_query(connection, handler, timeout_s)
+                handler = partial(_answer_read, answer) if is_read else answer
+                serve_query(connection, handler, self._settings.current.listener.answer_timeout_s)
         finally:
             self._pending -= 1
+
+
+def _answer_read(answer: Callable[[], bytes]) -> bytes:
+    """Return even a refusal as an answer, so that the client can tell it from that of an older node."""
+    try:
+        return answer()
+    except QueryError as error:
+        return encode_read_answer(problem=str(error))

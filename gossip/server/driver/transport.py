@@ -41,9 +41,9 @@ class Transport:
         source = source_ip_for(peer, self._source_ip)
         return open_stream(peer, hello, settings.streams, settings.pull.pull_timeout_s, source, self.tls)
 
-    def send_query(self, peer: Address, line: bytes, timeout_s: float) -> bytes:
+    def send_query(self, peer: Address, line: bytes, timeout_s: float, max_bytes: int) -> bytes:
         """Send a signed query and return the answer. Raise QueryError."""
-        return send_query(peer, line, timeout_s, source_ip_for(peer, self._source_ip), self.tls)
+        return send_query(peer, line, timeout_s, source_ip_for(peer, self._source_ip), self.tls, max_bytes)
 
     def is_listening(self, peer: Address) -> bool:
         """Return whether a peer's port accepts a TCP connection. The caller must set a timeout."""

@@ -111,6 +111,13 @@ class DrainResumed(Event, name="drain_resumed", module="store", level="warning")
     since: int
 
 
+class ReadRefused(Event, name="read_refused", module="messages", level="warning", repeats=("sender",)):
+    """The node `sender` sent a command with `--on`, and this node did not run it."""
+
+    sender: Address
+    reason: Literal["not_accepted", "bad_command"]
+
+
 class SnapshotFailed(
     Event, name="snapshot_failed", module="store", level="error", repeats=("path", "reason")
 ):

@@ -233,6 +233,8 @@ _EVENT_FIELD_DOCS: Final[Mapping[str, str]] = {
     "hook_finished.duration_ms": "how long the program ran",
     "hook_failed.duration_ms": "how long the program ran",
     "hook_failed.reason": "the exit status, the signal that ended the program, or why it did not start",
+    "read_refused.reason": "`not_accepted`: the sender does not hold the cluster secret, and is not in "
+    "`hooks.accept_from`; `bad_command`: the command is not one of those that take `--on`.",
     "hook_skipped.reason": "`not_accepted`: the sender is not in `hooks.accept_from`; `queue_full`: "
     "`hooks.queue_max` events were already queued; `stopping`: the node stopped first; "
     "`removed`: a reload removed or changed the hook; `not_saved`: the "

@@ -1,6 +1,9 @@
 """The socket operations that plaintext and TLS connections have in common."""
 
-from typing import Protocol
+from typing import Literal, Protocol
+
+# What a peer has proved: that it holds this node's cluster secret, only a pass from that secret, or neither.
+type Credential = Literal["secret", "pass", "none"]
 
 
 class Connection(Protocol):

@@ -5,7 +5,7 @@ The client sends a signed `#question` line. The response is one of:
     #answer 13        followed by that many bytes of UTF-8
     #none no hook     the reason why there is no answer
 
-An answer that exceeds `MAX_ANSWER_BYTES` is sent with one byte more than that, which marks it as truncated.
+The client reads at most one byte more than its limit, which marks a longer answer as truncated.
 """
 
 import re
@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 import gevent
 from gevent.util import wrap_errors
 
+from gossip.common.util.slices import yield_if_due
 from gossip.common.util.system import seconds_left
 from gossip.core.settings import PullSettings
 from gossip.core.text import format_significant, printable
@@ -33,15 +34,24 @@ _REASON_BYTES = 200
 _CHUNK = 16_384
 _ATTEMPTS = 3
 _HANDLER_TIMEOUT_MAX_S = 86_400.0  # no hook may run longer
-_FIRST_LINE = re.compile(rb"#(?:answer ([0-9]{1,4})|none ([^\n]{1,%d}))\n" % _REASON_BYTES)
+_FIRST_LINE = re.compile(rb"#(?:answer ([0-9]{1,9})|none ([^\n]{1,%d}))\n" % _REASON_BYTES)
 
 
 class QueryError(Exception):
     """A query got no answer. The message gives the reason and is shown to the user who asked."""
 
 
+class QueryDeclinedError(QueryError):
+    """The peer replied with `#none`."""
+
+
 def send_query(
-    peer: Address, line: bytes, timeout_s: float, source: str | None, tls: TlsPolicy | None = None
+    peer: Address,
+    line: bytes,
+    timeout_s: float,
+    source: str | None,
+    tls: TlsPolicy | None = None,
+    max_bytes: int = MAX_ANSWER_BYTES,
 ) -> bytes:
     """Send a signed query line (without its newline) to `peer`, and return the answer. Raise QueryError.
 
@@ -52,7 +62,7 @@ def send_query(
     try:
         for _ in range(_ATTEMPTS):
             with closing(connect(peer, line, deadline, source, tls)) as connection:
-                data = _read_response(connection, deadline)
+                data = _read_response(connection, deadline, max_bytes)
                 if data is not None:
                     return data
     except TimeoutError:
@@ -89,39 +99,55 @@ def _wait_for_disconnect(connection: Connection) -> None:
 
 
 def send_response(connection: Connection, answer: bytes | QueryError, timeout_s: float) -> None:
-    """Send an answer or an error, truncated to its limit, and close the connection. Raise OSError."""
+    """Send an answer, or an error truncated to its limit, and close the connection. Raise OSError."""
     if isinstance(answer, QueryError):
         data = b"#none %s\n" % printable(str(answer)).encode("utf-8")[:_REASON_BYTES]
     else:
-        sent = answer[: MAX_ANSWER_BYTES + 1]
-        data = b"#answer %d\n%s" % (len(sent), sent)
+        data = b"#answer %d\n%s" % (len(answer), answer)
     with closing(connection):
         connection.settimeout(timeout_s)
         connection.sendall(data)
 
 
-def _read_response(connection: Connection, deadline: float) -> bytes | None:
+def _read_response(connection: Connection, deadline: float, max_bytes: int) -> bytes | None:
     """Read a response and return the answer, or None if the peer sent its legacy table instead.
 
     Raise QueryError for a `#none` response or an early close, and OSError for socket and TLS errors.
     """
     data = b""
     while True:
-        connection.settimeout(seconds_left(deadline))
-        try:
-            chunk = connection.recv(_CHUNK)
-        except ConnectionResetError:
-            chunk = b""
+        chunk = _receive(connection, deadline)
         data += chunk
         if refusal := parse_refusal(data):
             raise refusal
         header = _FIRST_LINE.match(data)
         if header is not None and header[2] is not None:
-            raise QueryError(printable(header[2].decode("utf-8", "replace")))
-        if header is not None and len(data) - header.end() >= int(header[1]):
-            return data[header.end() :][: int(header[1])]
+            raise QueryDeclinedError(printable(header[2].decode("utf-8", "replace")))
+        if header is not None:
+            return _read_answer(
+                connection, data[header.end() :], min(int(header[1]), max_bytes + 1), deadline
+            )
         if not chunk:
             raise QueryError("its answer was truncated" if data else "it closed the connection; see its log")
-        if header is None and (b"\n" in data or len(data) > MAX_ANSWER_BYTES):
+        if b"\n" in data or len(data) > MAX_ANSWER_BYTES:
             drain_legacy_table(connection, data, PullSettings(), deadline)
             return None
+
+
+def _read_answer(connection: Connection, start: bytes, size: int, deadline: float) -> bytes:
+    """Return the `size` bytes of an answer that begins with `start`. Raise QueryError or OSError."""
+    answer = bytearray(start)
+    while len(answer) < size:
+        if not (chunk := _receive(connection, deadline)):
+            raise QueryError("its answer was truncated")
+        answer += chunk
+        yield_if_due()  # `recv` does not yield while data is waiting
+    return bytes(answer[:size])
+
+
+def _receive(connection: Connection, deadline: float) -> bytes:
+    connection.settimeout(seconds_left(deadline))
+    try:
+        return connection.recv(_CHUNK)
+    except ConnectionResetError:
+        return b""

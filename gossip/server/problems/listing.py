@@ -191,7 +191,7 @@ def _describe_unhealthy_service(report: ServiceReport, tombstones: Sequence[Memb
         remedy = see_instances
     elif report.portless:
         remedy = (
-            f"if a role check sets the tag, run {quote_command('checks')} on those hosts; "
+            f"if a role check sets the tag, {quote_command('checks --on HOST')} shows why it fails; "
             "if none does, the tag is missing, holds no port number, or is misspelt in port_tag"
         )
     elif report.former:

@@ -1,6 +1,8 @@
 """Queries over sockets: between real nodes, and to peers that send malformed responses."""
 
+import json
 from functools import partial
+from time import time
 
 import gevent
 import pytest
@@ -8,7 +10,9 @@ from gevent import socket
 from gevent.event import AsyncResult
 
 from gossip.common.usage.selector import Selector, parse_selector
-from gossip.core.user_messages import MAX_ANSWER_BYTES, RETIRE_FORGOTTEN
+from gossip.core.user_messages import MAX_ANSWER_BYTES, READ_QUERY, RETIRE_FORGOTTEN
+from gossip.core.wire.address import Address
+from gossip.core.wire.read_answer import parse_read_answer
 from gossip.process.wiring import forward_query_to_programs
 from gossip.server.api import QueryResponse
 from gossip.server.commands.registry import run_command
@@ -35,7 +39,8 @@ pytestmark = ON_LOOPBACK
         (b"", QueryError("it closed the connection; see its log")),
         (b"#cluster red\n10.0.0.1:5001,1,1\n", QueryError("it did not receive the query in time")),
         (b"10.0.0.1:5001,1,1\n", QueryError("it did not receive the query in time")),
-        (b"#answer 99999\n", QueryError("it did not receive the query in time")),
+        (b"#answer 99999\n" + b"x" * 9000, b"x" * (MAX_ANSWER_BYTES + 1)),
+        (b"#answer 9999999999\n", QueryError("it did not receive the query in time")),
         # Without a limit, reading an endless line would block the whole node.
         (b"x" * 2_000_000, QueryError("it did not receive the query in time")),
     ],
@@ -88,6 +93,62 @@ def test_all_members_with_some_tags_are_asked_at_once(start: StartDaemon) -> Non
     assert [answer.member for answer in answers] == [second]
     with pytest.raises(ValueError, match="a name has"):
         nodes[0].daemon.ask("two words", "", Selector(), 20.0, answers.append)
+
+
+def ask_built_in(node, peer, name, text):
+    answers = []
+    node.daemon.ask(name, text, Selector(), 20.0, answers.append, peer.address)
+    return answers[0]
+
+
+def test_a_member_can_only_read_whatever_it_sends(start):
+    first, second = free_addresses(2)
+    asking, answering = start(first), start(second, first)
+    wait_until(lambda: len(asking.states()) == len(answering.states()) == 2, "two members")
+    answering.daemon.config.change("hooks.accept_from=127.0.0.1")
+    answering.daemon.register(Feature(answer_query=lambda *_: pytest.fail("a hook ran")))
+
+    for text in (
+        '["drain"]',
+        '["pull", "127.0.0.1:1"]',
+        '["status", "--on=*"]',
+        '["status; stop"]',
+        "[]",
+        "7",
+    ):
+        answer = parse_read_answer(ask_built_in(asking, answering, READ_QUERY, text).text)
+        assert answer.problem and not answer.lines, text
+    assert "does not know" in ask_built_in(asking, answering, "gossipd:future", "").problem
+    assert answering.daemon.members()[0].drained is None
+    assert {each["reason"] for each in answering.log.named("read_refused")} == {"bad_command"}
+
+
+def test_reads_in_a_loop_meet_their_own_rate_limit(start):
+    first, second = free_addresses(2)
+    asking, answering = start(first), start(second, first)
+    wait_until(lambda: len(asking.states()) == len(answering.states()) == 2, "two members")
+    answering.daemon.config.change("hooks.accept_from=127.0.0.1")
+    answering.daemon.register(Feature(answer_query=lambda *_: b"up"))
+
+    results = [run_command(asking.daemon, f"status --brief --on {second}") for _ in range(101)]
+
+    assert [result.ok for result in results] == [True] * 100 + [False]
+    assert "rate limit" in results[-1].lines[0]
+    assert ask_built_in(asking, answering, "uptime", "").text == "up"
+
+
+def test_a_full_history_fits_into_an_answer(start):
+    first, second = free_addresses(2)
+    asking, answering = start(first), start(second, first)
+    wait_until(lambda: len(asking.states()) == len(answering.states()) == 2, "two members")
+    answering.daemon.config.change("hooks.accept_from=127.0.0.1")
+    for port in range(1, 600):
+        answering.daemon.history.append("event", Address("10.0.0.1", port), time(), "\u65e5" * 200)
+
+    (line,) = run_command(asking.daemon, f"history --json --on {second}").lines
+
+    assert json.loads(line)["result"] == json.loads(run_command(answering.daemon, "history --json").lines[0])
+    assert len(line) > 50 * MAX_ANSWER_BYTES
 
 
 class Programs:

@@ -30,7 +30,7 @@ from gossip.core.membership.certifications import TrustedBindings
 from gossip.core.settings import TlsSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.binding import Binding
-from gossip.server.net.connection import Connection
+from gossip.server.net.connection import Connection, Credential
 from gossip.server.net.tls.certificate_hosts import CertificateHosts
 from gossip.server.net.tls.certificates import (
     Certificate,
@@ -253,11 +253,13 @@ class TlsPolicy:
             raise TlsError(TlsReason.HANDSHAKE, why) from None
         return self._track_connection(connection)
 
-    def has_secret_credential(self, connection: Connection) -> bool:
-        """Return whether the peer of `connection` presented a certificate from a secret, or a pass."""
-        return isinstance(connection, TlsConnection) and self._identity.is_from_secret(
+    def find_credential(self, connection: Connection) -> Credential:
+        """Return what the certificate of the peer of `connection` proves about the cluster secret."""
+        if isinstance(connection, TlsConnection) and self._identity.is_from_secret(
             connection.peer_certificate
-        )
+        ):
+            return "secret" if is_for_any_address(connection.peer_certificate.parsed) else "pass"
+        return "none"
 
     def log_refusal(self, client_ip: str, problem: TlsError) -> None:
         """Log that a client was rejected, at most once a minute for each IP and reason."""

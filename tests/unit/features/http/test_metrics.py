@@ -142,7 +142,8 @@ def test_an_event_adds_to_its_own_numbers_and_no_others(event: ev.Event, adds: d
 
 def test_every_event_that_there_is_adds_to_something() -> None:
     kinds = {kind for kind in vars(ev).values() if isinstance(kind, type) and issubclass(kind, ev.Event)}
-    assert {type(event) for event, _ in ADDS} == kinds - {ev.Event, ev.MessageText}  # which only the log gets
+    only_logged = {ev.MessageText, ev.ReadRequested}
+    assert {type(event) for event, _ in ADDS} == kinds - {ev.Event, *only_logged}
 
 
 @pytest.mark.parametrize("reason", TlsReason)

@@ -296,11 +296,11 @@ def test_a_bad_option_gets_one_line(fake_node: FakeNodeApi, line: str, error: st
         ("members --suspect --s", ["members --suspect --state ", "members --suspect --sort "]),
         ("members --state 7 --st", ["members --state 7 --state "]),
         ("table ", ["table --state ", "table --json"]),
-        ("explain --", ["explain --records", "explain --json"]),
+        ("explain --", ["explain --records", "explain --json", "explain --on "]),
         ("explain --json 128", [f"explain --json {PEER}"]),
         ("join x ", ["join x --json"]),
         ("? --j", ["? --json"]),
-        ("status --json ", ["status --json --brief"]),
+        ("status --json ", ["status --json --brief", "status --json --on "]),
     ],
 )
 def test_options_and_their_values_are_completed(

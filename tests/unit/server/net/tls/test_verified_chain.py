@@ -213,7 +213,7 @@ def test_an_intermediate_that_is_named_after_a_secret_does_not_count_as_the_secr
     node = TlsParty(TlsSettings(mode="require", secret=(str(file),), ca=site.settings().ca))
     namesake = issue(f"CN=gossipd secret {node.tls.secrets[0]}", ROOT)
     peer = site.peer([issue("CN=peer", namesake, is_ca=False), namesake])
-    assert not node.tls.has_secret_credential(site.connect(node, peer))
+    assert node.tls.find_credential(site.connect(node, peer)) == "none"
 
 
 def test_a_resumed_session_is_accepted_until_its_intermediate_is_revoked(site):
