@@ -40,7 +40,7 @@ LOSS_KINDS: Final = ("member_dead", "partitioned")  # critical if the node has l
 _NAME_CONFLICTS_MAX: Final = 10
 # These remedies are templates for `_format_remedy`, because the program's name is not known at import time.
 _CHECK_REMEDY: Final = "repair the service or its check; `{program} checks` on the host reruns it"
-_PEER_CHECK_REMEDY: Final = "repair the service or its check, which the host reruns periodically"
+_PEER_CHECK_REMEDY: Final = "repair the service or its check; `{program} checks --on HOST` shows its result"
 _OUTAGES: Final[Mapping[OutageKind, tuple[str, str]]] = {
     OutageKind.DEAD: ("member_dead", "check the host, its network and its gossipd"),
     OutageKind.STOPPED: ("member_dead", "look in the host's log for the cause, and start gossipd"),
