@@ -4,7 +4,7 @@
 
     git archive COMMIT gossipd.py gossip config | xz -9 > tests/compat/released/gossipd-COMMIT.tar.xz
 
-Delete the former archive, and name the release in `tools/launcher.py` and `docs/internals/RELEASES.md`.
+Delete the former archive, and name the release in `tools/launcher.py` and `CHANGELOG.md`.
 Record its data as `record_data.py` explains, and its contract as `promises.py` does. Empty `differences.toml`
 and `ADDITIONS` in `test_additions.py`.
 """
