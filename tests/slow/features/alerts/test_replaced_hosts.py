@@ -16,7 +16,7 @@ def openings(site):
 
 
 # Before the verdict, before the alert, and after it. From 9 to 12 s, the alert is sent while only some nodes
-# know the new host, and may come twice (ALERT-RULES.md).
+# know the new host, and may come twice (`features/alerts/recorder.py`).
 @pytest.mark.parametrize("after_s", [0.5, 8, 13, 30])
 def test_a_new_host_at_the_address_neither_prevents_nor_closes_the_alert(site, after_s):
     site.kill(4)
