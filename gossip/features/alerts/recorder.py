@@ -8,6 +8,9 @@ restart leaves no trace. Departures have their own scheduler for each receiver, 
 budget. Nodes without the setting know nothing of them. In a shared scheduler, a departure would therefore
 shift the turns of other alerts on some nodes only, and scaling a cluster down could use up the budget for
 deaths.
+
+An alert may be sent twice if it is due while only some nodes know that another host has taken the address.
+Budgets stay with the address, because a malicious member can invent names.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence

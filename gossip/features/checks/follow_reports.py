@@ -2,6 +2,8 @@
 
 `follow` sends a report after each update, and at least every ten seconds, from the loop that does its work.
 So whatever stops that loop makes the report overdue: an exit, SIGSTOP, a hung disk or a hung command.
+
+No report is sent during `--validate`, so a validation of over 30 seconds can fail the check.
 """
 
 import os

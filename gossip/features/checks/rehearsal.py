@@ -5,6 +5,9 @@ other address. The hosts' own checks pass all the same. A rehearsal changes no a
 
 The periodic rehearsal stops at the first success, which is cheap and shows that the check can work. `doctor`
 also tries the other instances, to find a single one that this host cannot reach.
+
+A `tcp://` check is not repeated where it has passed, so that a database does not ban this host. A firewall
+rule that is added later therefore goes unnoticed.
 """
 
 from collections.abc import Callable, Sequence

@@ -2,6 +2,9 @@
 
 This is the client of `job_runner`, which describes the protocol. The command's output is only split into
 lines. Prompts are looked for on the command's terminal alone, if it has one.
+
+Port forwardings in the SSH config are not set up. A forwarded SSH agent belongs to the first connection, so
+the command loses it after an outage of about a minute.
 """
 
 import json

@@ -5,6 +5,8 @@ back unless the command succeeds. The undo log is for a `follow` that is killed 
 line has the new version's digest and whether the file existed; the previous content follows in base64. As in
 the marker, each line is a comment, because Apache may include the whole directory. The next `follow` rolls
 back only if the digest matches, so it keeps a repair that was made by hand.
+
+A server that starts before that next `follow`, as after a power failure, reads the version that was on trial.
 """
 
 import os

@@ -3,6 +3,9 @@
 It is one comment line, with the digests of that version and of the `--validate` command. So it does not apply
 to a file that was edited by hand. Followers with the same command in one directory are neighbours: a
 validation that passes proves all their files, and a proven file is never removed.
+
+Two bad versions would block each other's repair, so a rejected version may replace an unproven one if a
+neighbour's is unproven too. Followers that are not neighbours stay blocked until their files are deleted.
 """
 
 import os

@@ -10,6 +10,10 @@ up, which keeps the order. But once another program has made a new `PATH.1`, the
 the node continues with `PATH.gossipd.1`. In one shared series, the node would push logrotate's archives past
 the only number that logrotate deletes, and they would pile up. With `compress`, logrotate leaves only
 `PATH.1.gz`, and overwrites a `PATH.1` without a word, so such a file shows that the numbers are taken too.
+
+Nodes that share a file need a local file system and the same limits. The others keep writing during a
+rotation, so the file can exceed its size limit. Any program that holds an `flock` on it postpones the
+rotation.
 """
 
 import fcntl

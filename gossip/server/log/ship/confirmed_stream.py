@@ -21,6 +21,21 @@ A reset fails step 2, unless the collector is known to end every TLS connection 
 
 No rule can tell a collector that has read from a proxy that has. A user who needs more should use a protocol
 with acknowledgements: RELP or HTTP.
+
+Events are still lost in these cases:
+
+- The collector has read events but holds them only in memory, and dies more than `confirm_s` after the close,
+  or after the node has stopped. For this reason the rsyslog sample has no queue.
+- The collector reads events and discards them, for example because of the wrong framing, a size limit, a full
+  queue or a full disk. With `confirm_s=0`, that includes a collector that refuses a certificate without an
+  alert or a reset.
+- A load balancer holds a connection without a collector for longer than `confirm_s`, and either answers a
+  half-close promptly or finds a collector for the next connection.
+- A load balancer answers the half-close itself while the collector hangs, and the collector dies without
+  reading again. nginx's `stream` server does so by default.
+- A collector behind a load balancer dies with unread events while the node waits for its close, and the
+  node's next connection reaches another collector. If the node uses only one connection, the restarted
+  collector counts as another.
 """
 
 from collections.abc import Sequence

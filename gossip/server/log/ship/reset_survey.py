@@ -10,6 +10,14 @@ connection, shows that their resets may mean a loss.
 
 If the first empty connection ends as Fluentd's do, the others run alongside the events, and only the
 confirmation waits for them. After a reset has failed a delivery, the events wait for the whole survey.
+
+Two limits remain, and `linger_timeout 1` in Fluentd ends both:
+
+- If a collector that always resets abandons a connection while the node's next connection stays open, the
+  unread events are lost. The same goes for another collector with that certificate, until the node has seen
+  it close cleanly.
+- If collectors of both kinds share an address and a certificate, Fluentd confirms nothing, so events are
+  repeated.
 """
 
 import random
