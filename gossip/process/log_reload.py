@@ -10,7 +10,8 @@ from gossip.common.config.sinks import needs_spool
 from gossip.common.util.disk import HUNG, DiskHungError, call_disk
 from gossip.core.settings import Settings
 from gossip.core.text import printable
-from gossip.server.log.logger import EventLog
+from gossip.server.commands.audit import record_success_early
+from gossip.server.log.logger import EventLog, list_audit_sinks
 from gossip.server.log.router import LogRouter, spool_directory
 from gossip.server.log.writer import LogOpenError
 from gossip.server.reload import ConfigReloader
@@ -22,6 +23,7 @@ def follow_settings(
     config: ConfigReloader, log: EventLog, router: LogRouter, on_closed: Callable[[str], object]
 ) -> None:
     """Apply each change of the settings to the log. `on_closed` gets the name of a sink that was closed."""
+    applied = config.current.log
 
     def prepare(wanted: Settings) -> None:
         if wanted.log.sinks == config.current.log.sinks:
@@ -36,7 +38,13 @@ def follow_settings(
             raise ConfigError(str(error)) from None
 
     def switch(update: SettingsUpdate) -> None:
+        nonlocal applied
         if update.changes:
+            if list_audit_sinks(update.settings.log) < list_audit_sinks(applied):
+                # Otherwise `set log.leave_out user_command` would end the audit trail without a trace.
+                record_success_early()
+                log.close()  # only writes the suppressed repeats, which may include that command
+            applied = update.settings.log
             router.switch()
             log.apply_settings(update.settings.log, has_destination=router.has_destination)
 

@@ -7,6 +7,7 @@ nothing has happened, and it may be a pasted password.
 import os
 import re
 from collections.abc import Callable
+from contextvars import ContextVar
 from functools import cache, partial
 from typing import Any, NamedTuple
 
@@ -21,6 +22,9 @@ from gossip.core.text import printable
 from gossip.server.api import NodeApi
 from gossip.server.commands import registry
 from gossip.server.commands.registry import Command, CommandLine, CommandResult
+
+# Records the command that the current greenlet runs, unless that has been done. It takes the outcome.
+_record_running: ContextVar[Callable[[Outcome], None]] = ContextVar("record", default=lambda _: None)
 
 
 class Caller(NamedTuple):
@@ -55,7 +59,18 @@ def run_audited(
     """Like `run_command`, and record the command, even if its greenlet is killed."""
 
     def call_handler(spec: Command, args: list[str], options: dict[str, Any]) -> CommandResult:
-        is_recorded = _asks_for_change(spec, args)
+        must_record = _asks_for_change(spec, args)
+
+        def record(outcome: Outcome) -> None:
+            nonlocal must_record
+            if must_record:
+                must_record = False
+                words = _withhold_values(node, spec, args, outcome)
+                words += [f"--tag {each}" for each in options.get("tag", ())]
+                words += [f"--to {options['to']}"] if "to" in options else []
+                node.record_command(caller.describe(spec.name, redact_secrets(" ".join(words)), outcome))
+
+        _record_running.set(record)
         outcome: Outcome = "interrupted"
         try:
             result = spec.handler(node, args, **options)
@@ -64,16 +79,17 @@ def run_audited(
         except (registry.CommandError, SelectorError, ImportError) as error:
             outcome = "denied" if isinstance(error, registry.AccessError) else "failed"
             is_invalid = isinstance(error, registry.UsageError | SelectorError)
-            is_recorded = outcome == "denied" or (is_recorded and not is_invalid)
+            must_record = outcome == "denied" or (must_record and not is_invalid)
             raise
         finally:
-            if is_recorded:
-                words = _withhold_values(node, spec, args, outcome)
-                words += [f"--tag {each}" for each in options.get("tag", ())]
-                words += [f"--to {options['to']}"] if "to" in options else []
-                node.record_command(caller.describe(spec.name, redact_secrets(" ".join(words)), outcome))
+            record(outcome)
 
     return registry.run_command(node, line, show, call_handler)
+
+
+def record_success_early() -> None:
+    """Record the command that this greenlet runs now, and not when it ends. It must be certain to succeed."""
+    _record_running.get()("ok")
 
 
 def _asks_for_change(spec: Command, args: list[str]) -> bool:

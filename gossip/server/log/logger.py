@@ -30,10 +30,10 @@ import msgspec
 import structlog
 from structlog.typing import EventDict, Processor
 
-from gossip.common.config.sinks import parse_sink
+from gossip.common.config.sinks import Sink, list_sinks, parse_sink
 from gossip.common.util.terminal import json_escape
-from gossip.core.events import Event, MemberRetired, get_log_level, to_json_fields
-from gossip.core.settings import LEVELS, Level, LogSettings, Module, parse_log_levels
+from gossip.core.events import Event, MemberRetired, UserCommand, get_log_level, to_json_fields
+from gossip.core.settings import LEVELS, Level, LogSettings, parse_log_levels
 from gossip.core.text import replace_surrogates
 from gossip.core.user_messages import withhold_text
 from gossip.core.wire.address import Address
@@ -66,6 +66,20 @@ def create_event_log(
     return log
 
 
+def _find_audit_level(levels: Sequence[str]) -> Level:
+    """Return the lowest level for `user_command`. It ignores `log.level`, which would end the audit trail."""
+    return parse_log_levels(UserCommand.level, levels)[UserCommand.module]
+
+
+def list_audit_sinks(log: LogSettings) -> set[str]:
+    """Return the names of the destinations that receive `user_command`."""
+    if UserCommand.log_name in log.leave_out:
+        return set()
+    sinks = [sink for _, sink in list_sinks(log)] or [Sink("stdout")]
+    admitting = LEVELS[: LEVELS.index(UserCommand.level) + 1]
+    return {sink.name for sink in sinks if (sink.level or _find_audit_level(log.levels)) in admitting}
+
+
 class EventLog:
     """The logs of all nodes in a process. They share levels and one writer; without a writer nothing is
     logged.
@@ -91,7 +105,7 @@ class EventLog:
         self.fields: Mapping[str, str] = {}  # added to every line
         self.boot_id = f"{time.time_ns() // 1_000_000:x}{os.urandom(2).hex()}"  # different after every start
         self.enabled: dict[type, EventSpec | None] = {}
-        self.min_levels: Mapping[Module, int] = {}  # each module's lowest level, as an index into LEVELS
+        self._min_levels: dict[type, int] = {}  # by event class, as an index into LEVELS
         self._min_sink_level = len(LEVELS)
         self._has_destination = writer is not None
         self._left_out: Sequence[str] = ()
@@ -105,20 +119,20 @@ class EventLog:
         """Apply a default level and `MODULE=LEVEL` overrides. If one is invalid, raise ValueError and keep
         all.
         """
-        self.min_levels = {
-            module: LEVELS.index(own) for module, own in parse_log_levels(level, levels).items()
-        }
+        by_module = parse_log_levels(level, levels)
         for spec in CATALOGUE.values():
-            is_on = self._has_destination and self.is_logged(spec.module, spec.level)
+            min_level = _find_audit_level(levels) if spec.event is UserCommand else by_module[spec.module]
+            self._min_levels[spec.event] = LEVELS.index(min_level)
+            is_on = self._has_destination and self.is_logged(spec, spec.level)
             self.enabled[spec.event] = spec if is_on and spec.name not in self._left_out else None
 
-    def is_logged(self, module: Module, level: Level) -> bool:
+    def is_logged(self, spec: EventSpec, level: Level) -> bool:
         """Return whether the module's level, or the level of any sink, admits an event."""
-        return LEVELS.index(level) >= min(self.min_levels[module], self._min_sink_level)
+        return LEVELS.index(level) >= min(self._min_levels[spec.event], self._min_sink_level)
 
-    def is_verbose(self, module: Module, level: Level) -> bool:
+    def is_verbose(self, spec: EventSpec, level: Level) -> bool:
         """Return whether an event is logged only because of the level of a sink."""
-        return self._min_sink_level <= LEVELS.index(level) < self.min_levels[module]
+        return self._min_sink_level <= LEVELS.index(level) < self._min_levels[spec.event]
 
     def bind(self, node: str) -> NodeLog:
         """Return the log of the node with this address, creating it on first use."""
@@ -206,7 +220,7 @@ class NodeLog:
         spec = self._enabled[type(event)]
         if spec is None:
             return
-        if event.lower and not self._log.is_logged(spec.module, get_log_level(event)):
+        if event.lower and not self._log.is_logged(spec, get_log_level(event)):
             return
         if spec.repeat_key is None:
             self._write(spec, event)
@@ -238,7 +252,7 @@ class NodeLog:
 
     def _write(self, spec: EventSpec, event: Event, repeated: int | None = None) -> None:
         level = get_log_level(event)
-        self._output.is_verbose = self._log.is_verbose(spec.module, level)
+        self._output.is_verbose = self._log.is_verbose(spec, level)
         getattr(self._logger, level)(spec.name, _event=withhold_text(event), repeated=repeated)
 
     def _add_id(self, _: object, __: str, event_dict: EventDict) -> EventDict:
