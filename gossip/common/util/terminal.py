@@ -28,7 +28,7 @@ _ASCII_SUBSTITUTES: Final = {
 }
 _to_utf16: Final = codecs.getencoder("utf-16-be")  # load the codec now; it may be needed much later
 _SUBSTITUTE = "gossipd.substitute"
-_ESCAPE = "gossipd.escape"
+ESCAPE_ERRORS = "gossipd.escape"  # for `str.encode`
 _is_interrupted = False
 
 
@@ -54,7 +54,7 @@ def json_escape(text: str) -> str:
 
 
 codecs.register_error(_SUBSTITUTE, _substitute)
-codecs.register_error(_ESCAPE, _escape)
+codecs.register_error(ESCAPE_ERRORS, _escape)
 
 
 def print_lines(lines: Iterable[str]) -> None:
@@ -137,7 +137,7 @@ def make_encodable(text: str, encoding: str | None) -> str:
     name = codecs.lookup(encoding or "utf-8").name
     if _is_json(text):
         name = "utf-8" if name == "utf-8" else "ascii"
-        return text.encode(name, _ESCAPE).decode(name)
+        return text.encode(name, ESCAPE_ERRORS).decode(name)
     return text.encode(name, _SUBSTITUTE).decode(name)
 
 

@@ -124,7 +124,7 @@ class PromptLogSink:
 
     def write(self, line: bytes) -> None:
         """Show a log line, or buffer it until `attach` is called."""
-        self._notify(as_text.StyledLine(line.decode("ascii").rstrip("\n"), as_text.DATA))
+        self._notify(as_text.StyledLine(line.decode().rstrip("\n"), as_text.DATA))
 
     def attach(self, notify: Callable[[str], None]) -> None:
         """Pass the buffered lines, and all later ones, to `notify`."""

@@ -1,6 +1,6 @@
 """Render the log's JSON lines for people, with `log.format = "console"`.
 
-The text has 120 columns, and is printable ASCII apart from its own colours. Only an event's first line starts
+The text has 120 columns, and is printable apart from its own colours. Only an event's first line starts
 at the margin, so text from a peer can neither control the terminal nor pass for another event.
 """
 
@@ -11,6 +11,9 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 import msgspec
+
+from gossip.common.util.terminal import ESCAPE_ERRORS, json_escape
+from gossip.core.text import escape_invisible
 
 _COLUMNS: Final = 120
 _EVENT_COLUMNS: Final = 18
@@ -24,7 +27,8 @@ _COLOURS: Final = {"debug": 2, "info": 32, "warning": 33, "error": 31}  # SGR co
 class ConsoleFormat:
     """The LineFormat for one destination. Without `wraps`, each event stays on one line, however long."""
 
-    def __init__(self, *, has_colours: bool, wraps: bool) -> None:
+    def __init__(self, *, has_colours: bool, wraps: bool, encoding: str = "utf-8") -> None:
+        self._encoding = encoding
         self._has_colours = has_colours
         self._wraps = wraps
         self._origin: dict[str, object] = {}
@@ -44,7 +48,7 @@ class ConsoleFormat:
             )
         if self._has_colours:
             text = text.replace(level, f"\x1b[{_COLOURS[event['level']]}m{level}\x1b[0m", 1)
-        return f"{text}\n".encode("ascii")
+        return f"{text}\n".encode(self._encoding, ESCAPE_ERRORS)
 
     def _select_fields(self, event: Mapping[str, Any]) -> dict[str, Any]:
         """Return the fields that tell the reader something new."""
@@ -73,9 +77,10 @@ def _format_fields(fields: Mapping[str, Any], prefix: str = "") -> Iterator[str]
 
 
 def _format_value(value: object) -> str:
-    """Return a plain word as it is, a list with commas, and anything else as JSON in printable ASCII."""
+    """Return a plain word as it is, a list with commas, and anything else as JSON in visible characters."""
     if isinstance(value, list):
         return ",".join(map(_format_value, value))
     if isinstance(value, str) and _NEEDS_NO_QUOTES.fullmatch(value):
         return value
-    return json.dumps(value)
+    text = json.dumps(value, ensure_ascii=False)
+    return escape_invisible("".join(each if each.isprintable() else json_escape(each) for each in text))

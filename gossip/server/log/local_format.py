@@ -4,6 +4,7 @@ Every event is rendered as JSON first, because all destinations share that line.
 """
 
 import os
+import sys
 from collections.abc import Callable
 
 from gossip.common.util.journal import PRIORITY_PREFIXES, is_journal
@@ -34,7 +35,9 @@ def choose_line_format(name: str, fd: int | None = None) -> LineFormat:
             and not os.environ.get("NO_COLOR")
             and os.environ.get("TERM") != "dumb"
         )
-        reformat = ConsoleFormat(has_colours=has_colours, wraps=not is_for_journal)
+        stream = {1: sys.stdout, 2: sys.stderr}.get(fd or 0)
+        encoding = getattr(stream, "encoding", "utf-8")
+        reformat = ConsoleFormat(has_colours=has_colours, wraps=not is_for_journal, encoding=encoding)
     if not is_for_journal:
         return reformat
 

@@ -1,5 +1,6 @@
 """The console format, and priorities for the journal."""
 
+import io
 import os
 import re
 from collections.abc import Iterator
@@ -75,10 +76,24 @@ def test_an_events_own_timestamp_stays_a_field() -> None:
     )
 
 
-@pytest.mark.parametrize("text", ["\x1b[2J", "a\nb", "a\n", "\r", "\x9b", "\u202e", "\x7f", "東京", "\0"])
-def test_a_console_line_is_one_line_of_printable_ascii(text: str) -> None:
+@pytest.mark.parametrize(
+    "text", ["\x1b[2J", "a\nb", "a\n", "\r", "\x9b", "\u202e", "\x7f", "\u3164", "\u2028", "\0"]
+)
+def test_a_console_line_escapes_control_and_invisible_characters(text: str) -> None:
     for event in (ControlOpened(text), HubError(text, text)):
         assert re.fullmatch(rb"[ -~]+\n", choose_line_format("console")(json_line(event)))
+
+
+@pytest.mark.parametrize("text", ["Müller", "замена", "更换硬盘", "हिन्दी"])
+def test_a_console_line_has_the_letters_of_every_script(text: str) -> None:
+    assert (
+        f'"{text}\\u001b"' in choose_line_format("console")(json_line(ControlOpened(text + "\x1b"))).decode()
+    )
+
+
+def test_letters_that_the_streams_encoding_lacks_are_escaped(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sys.stdout", io.TextIOWrapper(io.BytesIO(), "latin-1"))
+    assert b'"\xfc\\u6771"' in choose_line_format("console", 1)(json_line(ControlOpened("ü東")))
 
 
 def test_a_terminal_gets_colours(terminal: int) -> None:
