@@ -4,6 +4,7 @@ The provenance log, shown by `explain --records`, lists what the local node rece
 which peer.
 """
 
+from collections import Counter
 from collections.abc import Sequence
 from time import localtime, strftime
 
@@ -20,6 +21,8 @@ from gossip.server.commands.as_text import StyledLine, format_name_and_tags, for
 from gossip.server.problems.cluster_state import read_cluster_state
 
 _HISTORY_LINES = 12  # a node may have sent many user events
+_REPEATED_KINDS = ("command", "event", "described", "state")  # a program may cause these all day
+_REPEATS_KEPT = 3
 
 
 def outage_condition(node: NodeApi, report: MemberReport) -> Condition | None:
@@ -92,6 +95,22 @@ def history_entry_fields(entry: HistoryEntry) -> as_json.JsonObject:
     """Return the JSON object for a history entry: its Unix timestamp, kind, description and any user."""
     fields = {"timestamp": int(entry.at), "kind": entry.kind, "what": member_text.format_history_entry(entry)}
     return fields | ({"user": entry.user, "sudo_user": entry.sudo_user} if entry.kind == "command" else {})
+
+
+def select_latest(entries: Sequence[HistoryEntry], count: int) -> list[HistoryEntry]:
+    """Return the last `count` entries, except that a host's older repeats give way to all other entries.
+
+    Otherwise a monitor that runs `ask load` every minute would soon hide that a host has died.
+    """
+    seen = Counter[object]()
+    ranks = []
+    for index, each in reversed([*enumerate(entries)]):
+        command = each.detail.partition(" ")[0] if each.kind == "command" else ""
+        key = each.host_id, each.kind, command
+        seen[key] += 1
+        is_preferred = each.kind not in _REPEATED_KINDS or seen[key] <= _REPEATS_KEPT
+        ranks.append((is_preferred, index))
+    return [entries[index] for index in sorted(index for _, index in sorted(ranks)[-count:])]
 
 
 def format_history(entries: Sequence[HistoryEntry], members: Sequence[MemberView]) -> list[str]:

@@ -259,6 +259,20 @@ def test_report_states_the_members_condition(more: dict[str, Any], said: str) ->
     assert said in found and found.isprintable()
 
 
+@pytest.mark.parametrize("command", ["ask", "event"])
+def test_routine_commands_and_events_do_not_push_a_death_out_of_history(command: str) -> None:
+    node = FakeNodeApi()
+    node.history.append("dead", BAD, time.time(), "refused")
+    node.history.append_command(events.UserCommand("block", "10.0.0.9:1", "ok", "socket"), time.time())
+    for number in range(30):
+        node.history.append_command(events.UserCommand(command, f"n{number}", "ok", "socket"), time.time())
+        node.history.append("event", PEER, time.time(), f"deploy {number}")
+    more, death, block, *routine = run_command(node, "history").lines
+    assert (more, len(routine)) == ("(42 earlier; --all shows them)", 18)
+    assert "is dead" in death and "block" in block
+    assert f"{command} n29" in routine[-2] and "deploy 29" in routine[-1]
+
+
 def test_history_of_all_members() -> None:
     fake_node = FakeNodeApi()
     assert run_command(fake_node, "history").lines == (
