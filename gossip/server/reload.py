@@ -80,8 +80,9 @@ class ConfigReloader:
     def warnings(self) -> Sequence[str]:
         """The likely mistakes in the settings in effect and in their files."""
         if self._warnings is None:
+            hints = () if self._source is None else self._source.loaded.hints
             self._warnings = (
-                *self._source_warnings,
+                *(each for each in self._source_warnings if each not in hints),
                 *find_setting_warnings(self.current, is_typed=self.is_typed),
                 *find_shadowed_fields(self.current.log.fields),
             )

@@ -144,6 +144,7 @@ class LoadedConfig(NamedTuple):
     awaited_keys: the keys whose rule matches no IP yet; their value is loopback, as a placeholder.
     files: the files that were read, in order, with each directory replaced by its files.
     blank_files: the absolute paths of the files that set nothing.
+    hints: those of `warnings` that describe documented behaviour, and so are no problem of the node.
     """
 
     settings: Settings
@@ -153,6 +154,7 @@ class LoadedConfig(NamedTuple):
     awaited_keys: Collection[str]
     files: Sequence[str]
     blank_files: frozenset[str]
+    hints: Collection[str]
 
 
 class PartialConfigError(ConfigError):
@@ -268,7 +270,14 @@ def load_config(
         )
     warnings = [*dict.fromkeys(merged.warnings)]
     return LoadedConfig(
-        settings, merged.origins, warnings, rules, awaited_keys, merged.files, frozenset(blank_files)
+        settings,
+        merged.origins,
+        warnings,
+        rules,
+        awaited_keys,
+        merged.files,
+        frozenset(blank_files),
+        merged.hints,
     )
 
 
@@ -316,6 +325,7 @@ class _MergedValues:
         self.where: dict[str, str] = {}
         self.origins: dict[str, Origin] = {}
         self.warnings: list[str] = []
+        self.hints: set[str] = set()
         self.errors: list[str] = []
         self.invalid_keys: set[str] = set()
         self.unset_variables: defaultdict[str, dict[str, list[str]]] = defaultdict(dict)
@@ -362,11 +372,14 @@ class _MergedValues:
             del self.origins[key]  # overriding a default is not worth a mention
         if key in self.origins and isinstance(value, tuple) and value and not {*(earlier or ())} <= {*value}:
             replaced = self.origins[key].sources[-1]
-            warning = f"{key} is repeated, and only the last counts; give one list instead"
             if replaced == given.origin == "--set":
-                self.warnings.append(f"--set {warning}")
+                self.warnings.append(
+                    f"--set {key} is repeated, and only the last counts; give one list instead"
+                )
             elif is_from_file and key in _CUMULATIVE_LISTS:
-                self.warnings.append(f"{replaced} and {given.origin}: {warning}")
+                hint = f"{given.origin}: {key} replaces the list of {replaced}; to use both, give one list"
+                self.warnings.append(hint)
+                self.hints.add(hint)
         unset = self.unset_variables[key]
         for entry in value if isinstance(value, Mapping) else [*unset]:
             unset.pop(entry, None)

@@ -13,7 +13,7 @@ import pytest
 
 from tests.support import launch
 from tests.support.polling import wait_until
-from tests.support.processes import GOSSIPD, HOST, environment, free_ports
+from tests.support.processes import GOSSIPD, HOST, Node, Spawn, environment, free_ports
 
 REPEATED = ["--log-file", os.devnull, "--log-file"]
 
@@ -87,3 +87,14 @@ def test_waiting_for_an_address_does_not_wait_for_the_terminal(stopped_terminal:
                 assert node.wait(60) == 0
             finally:
                 node.kill()
+
+
+def test_a_file_that_replaces_a_list_gets_a_hint_and_is_no_problem(spawn: Spawn, tmp_path: Path) -> None:
+    files = tmp_path / "conf.d"
+    files.mkdir()
+    (files / "a.toml").write_text('hooks.run = ["query=true"]')
+    (files / "b.toml").write_text('hooks.run = ["query=false"]')
+    node = spawn(Node, *free_ports(1), "--config", str(files))
+    assert "hooks.run replaces the list of" in node.wait_event("config_warning")[0]["reason"]
+    assert "hooks.run replaces the list of" in node.ask("reload")[-1]
+    assert json.loads(node.ask("status --json")[0])["problems"] == []

@@ -369,9 +369,7 @@ def test_a_file_that_discards_hooks_sinks_or_receivers_gets_a_warning(key, first
         write("b.toml", f'node.join = ["b:1"]\n{key} = {items}')
         return [*load_config(["a.toml", "b.toml"], sets).warnings]
 
-    assert warnings([second]) == [
-        f"a.toml and b.toml: {key} is repeated, and only the last counts; give one list instead"
-    ]
+    assert warnings([second]) == [f"b.toml: {key} replaces the list of a.toml; to use both, give one list"]
     assert warnings([first, second]) == warnings([]) == warnings([first], f"{key}={second}") == []
 
 
