@@ -192,8 +192,9 @@ def test_the_manuals_url_for_datadog_keeps_each_level_and_time() -> None:
 
 def test_the_manuals_url_for_openobserve_dates_a_backlog_by_its_events() -> None:
     sink = read_manual_sink("OpenObserve")
+    assert sink.option("type") == otlp.PROTOBUF  # it reports discarded events only in that encoding
     (payload,) = encode_batch(sink, "web-1", as_lines([{"ts": "2026-01-01T00:00:00.000000Z"}]))
-    (record,) = records(decode(gzip.decompress(payload), otlp.JSON))
+    (record,) = records(decode(gzip.decompress(payload), otlp.PROTOBUF))
     assert (sink.path, record.time_unix_nano) == ("/api/ORG/v1/logs", 1_767_225_600 * 10**9)
 
 
