@@ -80,7 +80,7 @@ def run_load(options: LoadOptions, target: Address, pid: int | None, interrupted
         )
     return LoadSummary(
         target=str(target),
-        options=options,
+        options=_keep_reached_limit(options, tallies),
         worker_tallies=tallies,
         server=server,
         interrupted=interrupted.is_set(),
@@ -89,6 +89,16 @@ def run_load(options: LoadOptions, target: Address, pid: int | None, interrupted
         has_node_exited=server is not None and read_usage(pid) is None,
         lost_workers=lost_workers,
     )
+
+
+def _keep_reached_limit(options: LoadOptions, tallies: Sequence[Tally]) -> LoadOptions:
+    """Return the options with only the limit that ended the test, because the two are judged differently."""
+    if options.pulls is None or options.duration_s is None:
+        return options
+    started = sum(tally.connections[kind] for tally in tallies for kind in PULLING_CLIENTS)
+    if started < options.pulls and max(tally.elapsed_s for tally in tallies) >= options.duration_s:
+        return replace(options, pulls=None)
+    return replace(options, duration_s=None)
 
 
 def _split_into_jobs(options: LoadOptions, target: Address, pid: int | None) -> list[WorkerJob]:

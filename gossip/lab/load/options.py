@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
+from gossip.common.addressing.own_address import is_own_ip
 from gossip.common.config.files import ConfigPaths, as_path_list, list_config_files
 from gossip.common.config.loader import SETTINGS, ConfigError, flatten_tables, load_config
 from gossip.common.config.setting_types import VerbatimFloat, parse_seconds
@@ -36,6 +37,7 @@ _DEFAULT_CLIENTS = 1000
 # This many keep a node busy, but wait for only about 20 ms.
 _DEFAULT_TLS_CLIENTS = 20
 _DEFAULT_PULLS = 100_000
+_DEFAULT_LIMIT_S = 30.0  # of a closed loop; with TLS, those pulls would saturate a node for many minutes
 _DEFAULT_MEMBERS = 250
 _EPILOG = f"""\
 A mix gives each kind of client a weight, as in honest=50,ask=20,pull=25,slow=1. honest, the
@@ -114,7 +116,8 @@ def _build_parser() -> argparse.ArgumentParser:
     defaults = f"default {_DEFAULT_CLIENTS}, or {_DEFAULT_TLS_CLIENTS} in a closed loop with TLS"
     clients = f"number of concurrent clients; with --rate, the maximum ({defaults})"
     add("--clients", type=bounded_int(1, 1_000_000), metavar="N", help=clients)
-    add("--pulls", type=many, metavar="N", help=f"stop after N pulls (default {_DEFAULT_PULLS})")
+    pulls = f"stop after N pulls (default {_DEFAULT_PULLS}, or {_DEFAULT_LIMIT_S:g} s of a closed loop)"
+    add("--pulls", type=many, metavar="N", help=pulls)
     add("--duration-s", type=positive_seconds, metavar="S", help="stop after S seconds")
     add(
         "--rate",
@@ -162,12 +165,16 @@ def _build_options(args: argparse.Namespace) -> LoadOptions:
         raise ValueError(f"--warmup-s: expected a number from 0 up, found {args.warmup_s}")
     if args.pulls and args.duration_s:
         raise ValueError("argument --duration-s: not allowed with argument --pulls")
-    pulls = args.pulls if args.pulls is not None or args.duration_s is not None else _DEFAULT_PULLS
+    is_closed_loop = not (args.rate or args.ramp)
+    pulls = args.pulls
+    duration_s = args.duration_s
+    if pulls is None and duration_s is None:
+        pulls = _DEFAULT_PULLS
+        duration_s = _DEFAULT_LIMIT_S if is_closed_loop and not args.against else None
     mix = parse_mix(args.mix)
     target = _validate_target(args)
     tls = _choose_tls_settings(args)
-    is_closed_tls_loop = tls.mode != "off" and not (args.rate or args.ramp)
-    default_clients = _DEFAULT_TLS_CLIENTS if is_closed_tls_loop else _DEFAULT_CLIENTS
+    default_clients = _DEFAULT_TLS_CLIENTS if is_closed_loop and tls.mode != "off" else _DEFAULT_CLIENTS
     clients = distribute_clients(mix, args.clients or default_clients)
     needs_pulls = args.against or args.ramp
     if (pulls is not None or needs_pulls) and not any(kind in clients for kind in PULLING_CLIENTS):
@@ -180,7 +187,7 @@ def _build_options(args: argparse.Namespace) -> LoadOptions:
         mix=mix,
         clients=clients,
         pulls=pulls,
-        duration_s=args.duration_s,
+        duration_s=duration_s,
         rate=args.rate,
         timeout_s=args.timeout_s,
         warmup_s=args.warmup_s,
@@ -260,7 +267,7 @@ def _validate_target(args: argparse.Namespace) -> Address | None:
 def parse_target(name: str, text: str, *, allow_remote: bool) -> Address:
     """Find one of the user's nodes by name, or resolve `text` as a seed. `name` is the argument's name.
 
-    Of several addresses, return the first that accepts a connection. Without `allow_remote`, only loopback
+    Of several addresses, return the first that accepts a connection. Without `allow_remote`, only this host's
     addresses are tried. Raise ValueError if there is none.
     """
     not_local = ""
@@ -278,10 +285,10 @@ def parse_target(name: str, text: str, *, allow_remote: bool) -> Address:
         found = resolve(seed)
     except (OSError, ValueError) as error:
         raise ValueError(f"{name} {text!r}: {describe_error(error)}{not_local}") from None
-    allowed = [each for each in found if allow_remote or each.is_loopback]
+    allowed = [each for each in found if allow_remote or is_own_ip(each.host)]
     if not allowed:
         raise ValueError(
-            f"{name} {found[0]} is not on this host (127.0.0.0/8 or [::1]): test only nodes that you own, "
+            f"{name} {found[0]} is not on this host: test only nodes that you own, "
             "and confirm that with --allow-remote"
         )
     return next(filter(_is_listening, allowed[:-1]), allowed[-1])

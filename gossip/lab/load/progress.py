@@ -49,14 +49,15 @@ def format_progress(options: LoadOptions, tallies: Sequence[Tally], running_s: f
 
 def _estimate_progress(options: LoadOptions, ended: int, elapsed_s: float) -> tuple[float, float | None]:
     """Return the share of the test that is done after `ended` pulls, and the seconds left, if known."""
-    if options.duration_s is not None:
+    pulled_share = ended / options.pulls if options.pulls else 0.0
+    if options.duration_s is not None and elapsed_s / options.duration_s >= pulled_share:
         return elapsed_s / options.duration_s, max(0.0, options.duration_s - elapsed_s)
     assert options.pulls is not None
     pace = ended / elapsed_s
     if options.rate is not None and (elapsed_s < _WINDOW_S or pace > _ON_SCHEDULE_SHARE * options.rate):
         pace = options.rate
     left_s = (options.pulls - ended) / pace if pace else None
-    return ended / options.pulls, left_s
+    return pulled_share, left_s
 
 
 def _format_current(options: LoadOptions, tallies: Sequence[Tally], elapsed_s: float) -> tuple[str, str]:

@@ -171,7 +171,7 @@ class Outcomes(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class LoadOptions:
-    """The options of one load test. Exactly one of `pulls` and `duration_s` is set.
+    """The options of one load test. It ends after `pulls` or `duration_s`; a summary has only one of them.
 
     target: the node to load, or None to spawn one with `members` members and the `--set` values in
     `settings`. mix: the weight of each kind of client. clients: the number of clients that each kind

@@ -20,6 +20,7 @@ from gevent import socket
 from gevent.subprocess import Popen
 
 from gossip.client.subprocesses import gossipd_command, last_line, wait_or_kill
+from gossip.common.addressing.own_address import is_own_ip
 from gossip.core.membership.local_node import Identity
 from gossip.core.settings import Settings
 from gossip.core.snapshot import PersistedMember, Snapshot
@@ -56,10 +57,8 @@ def find_listening_pid(target: Address) -> int | None:
 
 def _listening_inodes(target: Address) -> Iterator[str]:
     """Yield the inode numbers of the local TCP sockets that listen on `target`."""
-    # A wildcard socket counts only for a loopback target. Any other target may be on another host.
-    hosts = {
-        _proc_net_hex(host) for host in (target.host, *(("::", "0.0.0.0") if target.is_loopback else ()))
-    }
+    wildcards = ("::", "0.0.0.0") if is_own_ip(target.host) else ()
+    hosts = {_proc_net_hex(host) for host in (target.host, *wildcards)}
     for table in ("/proc/net/tcp", "/proc/net/tcp6"):
         with suppress(OSError):
             for row in Path(table).read_text("utf-8").splitlines()[1:]:

@@ -1,5 +1,6 @@
 """The load tester against real nodes and against faulty servers, and its validation of replies."""
 
+import dataclasses
 import itertools
 import json
 import os
@@ -15,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from gevent.event import Event
 
 from gossip.common.config.secret_file import format_secrets, generate_secret
 from gossip.core.membership.table import MemberTable
@@ -22,7 +24,9 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.entry import Entry
 from gossip.core.wire.messages import BUCKETS, encode_pull
 from gossip.core.wire.record import sign_record
+from gossip.lab.load import measure
 from gossip.lab.load.clients import CLIENT_KINDS, PULLING_CLIENTS
+from gossip.lab.load.options import parse_options
 from gossip.lab.load.replies import EMPTY_DIGEST_PULL, ReplyChecker, next_pull_request
 from gossip.server.net.tls.secret import issue_pass
 from tests.support import launch, peers
@@ -560,3 +564,15 @@ def test_a_killed_worker_is_reported_and_a_hangup_under_nohup_is_ignored(tmp_pat
             status, out, err = end_load(load)
     assert (status, err) == (1, "")
     assert "killed by signal 9" in out and "pulls answered" in out and "interrupted" not in out
+
+
+@pytest.mark.parametrize(
+    ("pulls", "duration_s", "limits"), [(20, 600.0, (20, None)), (10**9, 0.5, (None, 0.5))]
+)
+def test_a_test_with_both_limits_ends_at_the_first(pulls, duration_s, limits) -> None:
+    with peers.FakePeer(peers.sends(TABLE)) as node:
+        options = parse_options([str(node.address), "--clients", "2", "--processes", "1"])
+        options = dataclasses.replace(options, pulls=pulls, duration_s=duration_s)
+        summary = measure.run_load(options, node.address, None, Event())
+    assert (summary.options.pulls, summary.options.duration_s) == limits
+    assert summary.total.pulls > 0 and not summary.is_cut_short

@@ -6,7 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gossip.common.addressing.own_address import list_interface_ips
 from gossip.common.config.secret_file import format_secrets, generate_secret
+from gossip.core.wire.address import Address
 from gossip.lab.load.clients import CLIENT_KINDS
 from gossip.lab.load.options import distribute_clients, parse_mix, parse_options
 from gossip.lab.load.report import format_summary, summary_to_json
@@ -52,6 +54,27 @@ def test_refused_in_one_line(args: list[str], message: str, capsys: pytest.Captu
 def test_loopback_needs_no_permission() -> None:
     for target in ("127.0.0.1:5001", "127.200.0.1:5001", "[::1]:5001"):
         assert str(parse_options([target]).target) == target
+
+
+def test_no_address_of_this_host_needs_permission() -> None:
+    for _, ip in list_interface_ips():
+        assert parse_options([str(Address(ip, 5001))]).target == Address(ip, 5001)
+
+
+@pytest.mark.parametrize(
+    ("args", "limits"),
+    [
+        ("", (100_000, 30.0)),
+        ("--pulls 100000", (100_000, None)),
+        ("--duration-s 60", (None, 60.0)),
+        ("--rate 10", (100_000, None)),
+        ("--ramp", (100_000, None)),
+        ("--against HEAD", (100_000, None)),
+    ],
+)
+def test_only_a_closed_loop_without_a_limit_ends_after_30_s(args, limits) -> None:
+    options = parse_options(["--spawn", *args.split()])
+    assert (options.pulls, options.duration_s) == limits
 
 
 def resolve_names_to(monkeypatch, *ips):

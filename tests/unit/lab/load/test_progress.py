@@ -23,7 +23,9 @@ def line(args, pulls_by_second, columns=69):
         ("--rate 900 --pulls 100", [5, 5], "20%  8s left, 10/s, p99 49 ms, 0 failed, 20 pulls"),
         ("--duration-s 10", [90, 90, 20], "30%  7s left, 40/s, p99 48 ms, 0 failed, 400 pulls"),
         ("--duration-s 10", [90, 0], "20%  8s left, 0/s, p99 -, 0 failed, 180 pulls"),
-        ("", [0], "0%  ? left, 0/s, p99 -, 0 failed, 0 pulls"),
+        ("--pulls 9", [0], "0%  ? left, 0/s, p99 -, 0 failed, 0 pulls"),
+        ("", [5, 5, 5], "10%  27s left, 10/s, p99 48 ms, 0 failed, 30 pulls"),
+        ("", [5000], "10%  9s left, 10,000/s, p99 50 ms, 0 failed, 10,000 pulls"),
         ("--warmup-s 5", [], "warming up, 4s left"),
     ],
 )
