@@ -314,6 +314,10 @@ def _describe_condition(label: Label, hosts: Sequence[MemberView], wall: float) 
     """Describe the hosts that have the same condition: the cause if there is one host, else their names."""
     kind, template = _CONDITIONS[label]
     remedy = _format_remedy(template)
+    if label is Label.DRAINED and (dead := [view for view in hosts if view.tombstone_status]):
+        retire = quote_command(f"retire {dead[0].address if len(dead) == 1 else 'NAME'}")
+        advice = f"if a host that is down will not return, run {retire}"
+        remedy = advice if len(dead) == len(hosts) else f"{remedy}; {advice}"
     names = [outage_text.format_host_name(view, escape_text) for view in hosts]
     starts = (member_text.find_condition_start(view, None, wall) for view in hosts)
     since = min((int(at) for at in starts if at is not None), default=None)

@@ -386,6 +386,20 @@ def test_an_announced_problem_is_listed_once():
     ]
 
 
+def test_the_remedy_for_a_drained_host_that_has_died_is_to_retire_it():
+    node = Node()
+
+    def read_remedy():
+        (problem,) = read_status(node)["problems"]
+        return problem["remedy"]
+
+    node.change_peer(drained="disk")
+    node.lose_peer()
+    assert "retire 127.0.0.1:5002`" in read_remedy() and "undrain" not in read_remedy()
+    node.change_peer(drained="disk")
+    assert "retire 127.0.0.1:5002`" in read_remedy() and "undrain" in read_remedy()
+
+
 def test_several_problems_are_listed_by_severity():
     node = Node()
     node.change_peer(drained="")
