@@ -25,7 +25,7 @@ from gossip.client.members import (
     TooFew,
 )
 from gossip.client.moves import Moves
-from gossip.client.process import NodeProcess
+from gossip.client.process import NodeProcess, refuse_reimported_main
 from gossip.client.queries import QueryHandler, QueryHandlers
 from gossip.client.rendezvous import MemberSelection
 from gossip.client.session import NodeSession, Session
@@ -209,7 +209,9 @@ class Cluster(Members):
         wait: if False, return at once. Until the node is up, `members()` lists only this node, as `suspect`.
 
         Raise NodeFailed if the node cannot start. With `wait=False`, a later call raises it instead.
+        Raise it at once while `multiprocessing` imports the main module again.
         """
+        refuse_reimported_main()
         merged = merge_settings(settings, tags, secret, join=join, listen=listen, name=name, state=state)
         process = (
             NodeProcess(merged) if wait else NodeProcess(merged, resolve_timeout_s=_NO_WAIT_RESOLVE_TIMEOUT_S)

@@ -18,7 +18,9 @@ import subprocess
 import sys
 import threading
 import time
+import traceback
 from contextlib import closing, suppress
+from itertools import chain
 from time import monotonic
 from typing import Any
 
@@ -72,7 +74,7 @@ class NodeProcess:
                 "run gossipd on the host, and use Cluster.attach()"
             )
         # Without a section `log`, the node writes its warnings to stdout, which goes to the logger `gossip`.
-        log = settings.get("log", {"level": "warning", "levels": ["pull=error"]})
+        log = settings.get("log", {"level": "warning", "levels": ["pull=error", "control=warning"]})
         if isinstance(log, dict) and log.get("format") == "console" and log.get("file", "") in ("", "-"):
             log = {**log, "format": "json"}  # `node_log` parses the lines, and makes them readable itself
         self._node = dict(settings["node"])
@@ -276,6 +278,23 @@ def _is_without_ip(listen: str) -> bool:
     return False
 
 
+def refuse_reimported_main() -> None:
+    """Raise NodeFailed if `multiprocessing` is importing the main module again.
+
+    It runs the module's top level under the name `__mp_main__`. A function of that module has the same
+    globals when a worker calls it later, so the name alone would refuse a worker's own Cluster too. All
+    threads count, because `gossip.aio` starts its node in a new one.
+    """
+    stacks = sys._current_frames().values()  # noqa: SLF001 - documented, despite its name
+    for frame, _ in chain.from_iterable(map(traceback.walk_stack, stacks)):
+        if frame.f_code.co_name == "<module>" and frame.f_globals.get("__name__") == "__mp_main__":
+            raise NodeFailed(
+                "multiprocessing is importing the main module again, so this Cluster would be a second "
+                'member that does no work; create it under `if __name__ == "__main__":`, or in a function '
+                "that a worker calls"
+            )
+
+
 def _is_uwsgi_master() -> bool:
     """Return whether this is uWSGI's master process, which exits without running Python's exit handlers."""
     master_pid = getattr(sys.modules.get("uwsgi"), "masterpid", None)
@@ -328,7 +347,7 @@ def _forward_log(sock: socket.socket) -> None:
 
 
 def _describe_event(event: dict[str, Any]) -> str:
-    """Return a sentence for a warning about a member's condition, or else the event's name and fields."""
+    """Return a sentence for a warning at the start or about a member, or else the event's name and fields."""
     member = event.get("member")
     if name := event.get("name"):
         member = f"{name} ({member})"
@@ -339,6 +358,15 @@ def _describe_event(event: dict[str, Any]) -> str:
             return printable(f"this node {_describe_health(event)}; `gossipd undrain` returns it to service")
         case {"event": "not_called", "address": address}:
             return printable(f"no member connects to this node; open TCP port {address.rpartition(':')[2]}")
+        case {"event": "open_to_all", "mend": remedy}:
+            return printable(f"anyone who can reach this node can become a member; {remedy}")
+        case {"event": "key_exposed", "path": path, "mend": remedy}:
+            return printable(f"every user of this host can read {path}; run `{remedy}`")
+        case {"event": "join_failed" | "join_unresolved", "name": seed, "reason": reason}:
+            detail = f": {event['detail']}" if "detail" in event else ""
+            return printable(f"cannot join through {seed} ({reason}{detail}); the node keeps trying")
+        case {"event": "config_warning", "reason": reason}:
+            return printable(reason)
         case {"event": "member_unsteady", "changes": changes}:
             return printable(f"{member} is flapping: its status changed {changes} times in 5 minutes")
     details = ", ".join(f"{key} {value}" for key, value in event.items() if key not in _COMMON_FIELDS)

@@ -31,8 +31,9 @@ class AdversarialNode(Node):
         saved: Snapshot | None = None,
         binding: Binding = UNBOUND,
         drain: FailingCheck | None = None,
+        is_program: bool = False,
     ) -> None:
-        super().__init__(settings, address, rng, signatures, now, saved, binding, drain)
+        super().__init__(settings, address, rng, signatures, now, saved, binding, drain, is_program)
         adversary = Adversary(self._settings, self.membership, self._local, signatures, rng)
         self.adversary = adversary
         self._broadcaster.line_filter = adversary.may_send

@@ -121,6 +121,7 @@ class Node:
         saved: Snapshot | None = None,
         binding: Binding = UNBOUND,
         drain: FailingCheck | None = None,
+        is_program: bool = False,
     ) -> None:
         self._settings = live = LiveSettings(settings)
         self._rng = rng
@@ -132,7 +133,7 @@ class Node:
         self._former_seeds: tuple[str, ...] | None = None  # saved until one of the new seeds is a member
 
         identity = saved.identity if saved else None
-        self._local = LocalNode(live, address, signatures, now, identity, binding, drain)
+        self._local = LocalNode(live, address, signatures, now, identity, binding, drain, is_program)
         self._streams = StreamOverlay(live, rng)
         self.membership = Membership(live, self._local.record, rng, self._streams.peers)
         self.table = self.membership.table

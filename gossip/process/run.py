@@ -118,9 +118,11 @@ def run_node(
         nonlocal claim
         node_log = log.bind(settings.node.advertise or settings.node.listen)
         drain_file = DrainFile(settings, has_fixed_port=has_fixed_port)
-        daemon = Daemon(settings, node_log, reread=reread, claim=claim, drain_file=drain_file)
+        program = ProgramState.RUNNING if is_embedded else None
+        daemon = Daemon(
+            settings, node_log, reread=reread, claim=claim, drain_file=drain_file, program=program
+        )
         daemon.has_fixed_port = has_fixed_port
-        daemon.program = ProgramState.RUNNING if is_embedded else None
         address_watch.start(daemon, claim.snapshot)
         if seed_watch is not None:
             seed_watch.start(daemon)
@@ -378,7 +380,7 @@ def _warn_about_security(first: Daemon, settings: Settings, log: EventLog, file:
     exposed = [*find_exposed_keys(settings, file)]
     warnings: dict[str, Event | None] = {str(describe_exposed_key(key)): key for key in exposed}
     if is_open_to_all(settings):
-        open_node = describe_open_node(settings)
+        open_node = describe_open_node(settings, is_program=first.program is not None)
         warnings[str(open_node)] = OpenToAll(first.address, open_node.remedy)
     if problem := first.certificate_problem():
         warnings[problem] = None  # the TLS policy has already logged it

@@ -155,7 +155,7 @@ def test_a_hanging_resolver_does_not_block_the_start(monkeypatch: pytest.MonkeyP
 
 def test_node_warnings_reach_the_python_logger(caplog: pytest.LogCaptureFixture) -> None:
     with Cluster("no-such-name.invalid:5001", join_s=0.01) as alone:
-        warning = f"{alone.address}: join unresolved: name no-such-name.invalid:5001"
+        warning = f"{alone.address}: cannot join through no-such-name.invalid:5001 ("
         wait_until(lambda: any(text.startswith(warning) for text in caplog.messages), "the warning")
     assert all(record.name == "gossip" for record in caplog.records)
 
@@ -189,6 +189,29 @@ def test_a_warning_about_a_member_is_a_sentence(fields, predicate, caplog: pytes
     start_log_forwarding(ours)
     wait_until(lambda: "Killed" in caplog.messages, "the last line")
     assert f"n: web-1 (10.0.0.5:1) {predicate}" in caplog.messages
+
+
+@pytest.mark.parametrize(
+    ("fields", "sentence"),
+    [
+        (
+            {"event": "join_failed", "name": "seed:1", "reason": "refused"},
+            "cannot join through seed:1 (refused); the node keeps trying",
+        ),
+        (
+            {"event": "key_exposed", "path": "/s", "mend": "chmod o-rwx /s"},
+            "every user of this host can read /s; run `chmod o-rwx /s`",
+        ),
+        ({"event": "config_warning", "reason": "checks.web: a typo"}, "checks.web: a typo"),
+    ],
+)
+def test_a_warning_at_the_start_is_a_sentence(fields, sentence, caplog: pytest.LogCaptureFixture) -> None:
+    ours, theirs = socket.socketpair()
+    with theirs:
+        theirs.sendall(json.dumps({"level": "warning", "node": "n", **fields}).encode() + b"\nKilled\n")
+    start_log_forwarding(ours)
+    wait_until(lambda: "Killed" in caplog.messages, "the last line")
+    assert f"n: {sentence}" in caplog.messages
 
 
 def test_a_flood_of_different_warnings_is_not_all_remembered(caplog: pytest.LogCaptureFixture) -> None:

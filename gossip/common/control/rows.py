@@ -50,6 +50,7 @@ class MemberRow:
         self.unhealthy_since: int | None = row.get("ill_since")
         self.drained: str | None = row.get("drained")
         self.expected_back: bool = row.get("expected_back", False)
+        self.program: bool = row.get("program", False)
         self.failing = _read_checks(row.get("failing"))
         self.starting = _read_checks(row.get("starting"))
         self.restarted: bool = row.get("restarted", False)

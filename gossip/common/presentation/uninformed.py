@@ -3,6 +3,7 @@
 A load balancer keeps sending traffic while its node is cut off or stopped: by its fallback check, or from the
 file that `follow` wrote last. Services are not gossiped, so any former member may be such a balancer. The
 exception is a host of the drained one's role that left: that is a reboot or a scale-in, and ordinary work.
+A program that uses the library has no such fallback, so it is named only if it may still be running.
 """
 
 from collections.abc import Mapping, Sequence
@@ -25,6 +26,10 @@ class _Host(Condition, Protocol):
     def name(self) -> str | None: ...
     @property
     def state(self) -> int | None: ...
+    @property
+    def program(self) -> object: ...
+    @property
+    def blacklisted(self) -> str | None: ...
 
 
 def is_uninformed(host: _Host, tags: Mapping[str, str], drained_s: float) -> bool:
@@ -33,6 +38,8 @@ def is_uninformed(host: _Host, tags: Mapping[str, str], drained_s: float) -> boo
     `tags` are those of the drained host. If it has no role, hosts with the same tag names share its job.
     """
     if host.state is None or host.displaced or host.drained is not None:
+        return False
+    if host.program and (host.status == "left" or host.blacklisted == "refused"):
         return False
     if "role" in tags:
         is_same_role = host.tags.get("role") == tags["role"]

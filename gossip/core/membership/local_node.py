@@ -67,7 +67,9 @@ class LocalNode:
         saved: Identity | None = None,
         binding: Binding = UNBOUND,
         drain: FailingCheck | None = None,
+        is_program: bool = False,
     ) -> None:
+        self._is_program = is_program
         self.binding = binding  # of this node's certificate; it overrides the settings and the operator
         self._settings = settings
         self._signatures = signatures
@@ -353,6 +355,7 @@ class LocalNode:
             secret=self.secret,
             signatures=self._signatures,
             is_leaving=is_leaving,
+            is_program=self._is_program,
             started_at=started_at,
             health_failure=health_failure,
             receivers=fingerprint_receivers(settings.notify.urls),

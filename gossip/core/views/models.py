@@ -93,6 +93,7 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     fallback: Fallback | UnsetType = UNSET
     fallback_failed: Mapping[str, FailedFallback] | UnsetType = UNSET  # by service, if no instance passes
     expected_back: bool | UnsetType = UNSET  # only for a member that left; see `NodeViews.iter_absent`
+    program: bool | UnsetType = UNSET  # true for a former member whose node the library ran
     problems: tuple[FailingCheck, ...] | UnsetType = UNSET  # those that a live member announces, if any
     restarted: bool | UnsetType = UNSET  # true if it is `starting` after a restart of gossipd alone
     # Only for a dead member whose probes time out: whether its host still accepts them, if that is known.

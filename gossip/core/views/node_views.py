@@ -302,6 +302,7 @@ class NodeViews:
             unhealthy_since=None if health is None or health.drained is None else health.since,
             starting=health.starting if health and health.is_only_starting else (),  # for service discovery
             restarted=bool(health and health.is_restart) or UNSET,
+            program=bool(tombstone.record and tombstone.record.is_program) or UNSET,
             failed_scopes=list_failed_scopes(health) if tombstone.state is MemberState.LEFT else UNSET,
             **fields,
         )

@@ -5,7 +5,8 @@
 The fields are the address, incarnation, state, `here` or `leaving`, name and tags. The incarnation is the
 node's clock in milliseconds, and orders the records of one key as SWIM's incarnation number does.
 
-Later versions may add fields before KEY. This version skips them and forwards the line unchanged.
+The node of a program that uses the library adds the field `program` before KEY.
+Later versions may add fields there too. This version skips them and forwards the line unchanged.
 gossipd's own metadata travels in tags that begin with `gossipd.`.
 """
 
@@ -58,6 +59,7 @@ _LINE = re.compile(
     rb"%s (%s) (%s)" % (EXTRA_FIELDS_PATTERN, KEY_PATTERN, SIGNATURE_PATTERN)
 )
 _EMPTY_FIELD = "-"
+_PROGRAM_FIELD = "program"
 _PROBLEM_MARK = PROBLEM_PREFIX.encode("ascii")
 _STARTED_TAG = "gossipd.since"  # when the process started, in Unix seconds
 RECEIVERS_TAG: Final = "gossipd.notify"  # fingerprints of the node's alert receivers
@@ -106,6 +108,11 @@ class Record(NamedTuple):
         return self.is_leaving and health is not None and health.drained == FINAL_LEAVE
 
     @property
+    def is_program(self) -> bool:
+        """Whether the node belongs to a program that uses the library, and so ends with that program."""
+        return _PROGRAM_FIELD.encode("ascii") in self.line.split(b" ")[7:-2]  # between TAGS and KEY
+
+    @property
     def actual_health(self) -> HealthFailure | None:
         """`health_failure` without the drain that only marks a final leave."""
         health = self.health_failure
@@ -141,6 +148,7 @@ def sign_record(
     signatures: SignatureScheme,
     *,
     is_leaving: bool = False,
+    is_program: bool = False,
     started_at: int | None = None,
     health_failure: HealthFailure | None = None,
     receivers: str = "",
@@ -170,6 +178,8 @@ def sign_record(
     fields = f"{address} {incarnation_ms} {state} {presence} {name_field} {encode_tags(wire_tags)}"
     if health_field:
         fields += f" {encode_tags(health_field)}"
+    if is_program:
+        fields += f" {_PROGRAM_FIELD}"
     unsigned = RECORD_PREFIX + f"{fields} {encode_base64(key)}".encode("ascii")
     return Record(
         address=address,

@@ -314,7 +314,9 @@ def describe_exposed_key(key: KeyExposed) -> Problem:
     return Problem("key_exposed", "error", key.path, summary, detail, key.remedy)
 
 
-def describe_open_node(settings: Settings, without_secret: Sequence[str] = ()) -> Problem:
+def describe_open_node(
+    settings: Settings, without_secret: Sequence[str] = (), *, is_program: bool = False
+) -> Problem:
     """Describe a node that admits any host. `without_secret` are members known to lack the node's secret."""
     summary = "Anyone who can reach this node can become a member"
     outputs = " and ".join(key for key in _DISCOVERY_SETTINGS if get_setting_value(settings, key))
@@ -322,7 +324,9 @@ def describe_open_node(settings: Settings, without_secret: Sequence[str] = ()) -
     if settings.tls.cert and settings.tls.mode == "off":
         remedy = 'remove tls.mode = "off", which disables the certificates'
     elif not settings.tls.secret:
-        remedy = adapt_references(remedies.SECURE_CLUSTER_REMEDY)
+        remedy = adapt_references(
+            remedies.SECURE_PROGRAM_REMEDY if is_program else remedies.SECURE_CLUSTER_REMEDY
+        )
     elif without_secret:
         remedy = f"install the secret on {', '.join(without_secret)}"
     else:

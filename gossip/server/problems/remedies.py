@@ -18,6 +18,9 @@ LISTEN_REMEDY: Final = "set --listen or node.listen to an IP that the other host
 SECURE_CLUSTER_REMEDY: Final = (
     "run `gossipd.py secret > cluster.secret` and start every node with --secret cluster.secret"
 )
+SECURE_PROGRAM_REMEDY: Final = (
+    'run `gossipd.py secret > cluster.secret` and pass secret="cluster.secret" to every Cluster'
+)
 HUNG_DISK_REMEDY: Final = "check the disk or its file server, and look for errors in `dmesg`"
 DISK_HUNG: Final = "disk_hung"
 _DISK_READ_ONLY: Final = "disk_read_only"
