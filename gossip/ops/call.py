@@ -241,7 +241,7 @@ def _hint_at_selection(name: str, arguments: Sequence[str]) -> list[str]:
         is_name = not (arguments or name.isdigit() or is_shell_command(name) or suggest_command(name))
         return [f"no running node of yours is named {name} either"] if is_name else []
     if REGISTRY[name].arity == NONE and arguments and not arguments[0].startswith(("-", "|", ">")):
-        return [f"to select a node, use --socket {arguments[0]}"]
+        return [f"to select a node of this host, use --socket {arguments[0]}"]
     if any(word.partition("=")[0] in ("-c", "--config") for word in arguments):
         return ["a settings file does not select a running node; use --socket NODE"]
     return []

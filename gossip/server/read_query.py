@@ -35,8 +35,8 @@ def handle_read(
     if not has_secret and find_refusal(sender, node.address, node.config.current.hooks.accept_from):
         log(ReadRefused(sender, "not_accepted"))
         raise QueryError(
-            "it answers only holders of its cluster secret and the senders in hooks.accept_from; "
-            f"add {sender.host} to that setting on {local_display_name(node)}"
+            "it answers only holders of its cluster secret and the senders in hooks.accept_from; add "
+            f"{sender.host} to that setting on {local_display_name(node)}, if that IP may also run its hooks"
         )
     try:
         words = msgspec.json.decode(text, type=list[str])

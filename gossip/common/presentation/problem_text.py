@@ -21,7 +21,7 @@ _TEMPLATES: Final[Mapping[AnnouncedKind, ProblemText]] = {
     "service_unhealthy": ProblemText(
         "service {} has no healthy instance",
         "repair the instances or the connection to them, or demote all but one if they compete; "
-        "`gossipd services --on HOST` shows which",
+        "`gossipd services` on that host, or with `--on HOST`, shows which",
         "service {} no longer lacks a healthy instance",
     ),
     "service_fallback": ProblemText(
@@ -66,7 +66,7 @@ _TEMPLATES: Final[Mapping[AnnouncedKind, ProblemText]] = {
     ),
     "reload_refused": ProblemText(
         "the latest reload was refused, so a restart may fail",
-        "correct the error that `gossipd status --on HOST` shows, and reload that host",
+        "correct the error that `gossipd status` shows on that host, or with `--on HOST`, and reload",
         "the settings load again",
     ),
 }

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from gossip.common.presentation.phrases import describe_import_error
 from gossip.common.usage.arguments import looks_like_option, suggest_option
+from gossip.common.usage.command_names import REMOTE_COMMANDS
 from gossip.common.usage.selector import SelectorError
 from gossip.common.usage.subcommands import CLI_SUBCOMMANDS
 from gossip.common.util.program import program_command
@@ -479,6 +480,8 @@ def parse_arguments(spec: Command, words: Sequence[str]) -> tuple[list[str], dic
     rest = list(reversed(words))
     while rest:
         word = rest.pop()
+        if word.partition("=")[0] == "--on" and "on" not in spec.options_by_name:
+            raise _unknown_option_error(spec, word)
         if not word.startswith("--") or (spec.arity == NONE and not spec.options):
             if suggestion := suggest_option(word, {*spec.options_by_name}):
                 raise UsageError(f"{as_text.escape_input(word)}: {did_you_mean(suggestion)}")
@@ -523,6 +526,8 @@ def _unknown_option_error(spec: Command, word: str) -> UsageError:
     close = find_similar(option.lstrip("-").lower(), spec.options_by_name)
     available = ", ".join(f"--{other}" for other in spec.options_by_name)
     hint = did_you_mean(f"--{close}") if close else f"available options: {available or 'none'}"
+    if option == "--on":
+        hint = f"only {', '.join(REMOTE_COMMANDS)} run on other hosts"
     if spec.text_after is not None or (spec.arity != NONE and not word.startswith("--")):
         hint += f"{' If' if close else '; if'} it is not an option, put -- before it"
     return UsageError(f"{spec.name} has no option {as_text.escape_input(option)}; {hint}")
@@ -550,7 +555,7 @@ def _check_argument_count(spec: Command, args: Sequence[str]) -> None:
         problem = f"{spec.name} takes no arguments, got {as_text.escape_input(' '.join(args))}"
         if "on" in spec.options_by_name:
             options = " ".join(f"--on {quote(as_text.escape_input(word))}" for word in args)
-            problem += f"; to read other hosts, use {spec.name} {options}"
+            problem += f"; to read other hosts, put --on before each word, as in {spec.name} {options}"
         raise UsageError(problem)
     got = as_text.escape_input(" ".join(args)) if args else "nothing"
     is_name = len(args) > 1 and spec.usage.endswith("ADDRESS") and not any(":" in word for word in args)

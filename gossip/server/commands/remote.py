@@ -49,7 +49,13 @@ def run_on_members(
     format_answer = _format_json if is_json else _format_text
     lines = tuple(line for view, answer in answers for line in in_slices(format_answer(view, answer)))
     is_complete = not idle and not any(answer.problem for _, answer in answers)
-    return CommandResult(lines, ok=is_complete, warning=idle and f"no member matches {idle}")
+    has_remedies = name == "status" and any(kind for _, answer in answers for _, kind in answer.lines)
+    return CommandResult(
+        lines,
+        ok=is_complete,
+        hint="run the command of a Fix on the host that reports the problem" if has_remedies else "",
+        warning=idle and f"no member matches {idle}",
+    )
 
 
 def _encode_request(name: str, args: Sequence[str], options: Mapping[str, Any]) -> str:
@@ -79,8 +85,11 @@ def _read_response(response: QueryResponse, *, is_json: bool) -> ReadAnswer:
 
 def _describe_departure(view: MemberView) -> ReadAnswer:
     condition = describe_tombstone(view)
-    state = "it has left" if condition.label == Label.LEFT else f"it is {format_label(condition.label)}"
-    return _fail(escape_text(": ".join(filter(None, [state, condition.note]))))
+    if condition.label == Label.LEFT:
+        return _fail("it has left")
+    return _fail(
+        escape_text(": ".join(filter(None, [f"it is {format_label(condition.label)}", condition.note])))
+    )
 
 
 def _fail(problem: str) -> ReadAnswer:

@@ -114,13 +114,14 @@ def select_members(
 def select_to_read(hosts: Sequence[MemberView], words: Sequence[str]) -> list[MemberView]:
     """Return the hosts that the values of `--on` select. An unknown word is a name. Raise SelectorError.
 
-    Hosts that have left for good, such as yesterday's workers, count only if the words select nobody else.
+    A host that has left is omitted if a selected member has taken over its name.
     """
     selector, conditions = _parse_member_selection(hosts, words)
     unknown = {*conditions} - STATE_WORDS - find_failing_checks(hosts)
     named = selector._replace(names=(*selector.names, *unknown)).select(hosts, allow_parts=True)
     found = _filter_by_health(named, [*{*conditions} - unknown])
-    return [view for view in found if view.status != "left" or view.expected_back] or found
+    names = {view.name for view in found if view.name and view.tombstone_status is None}
+    return [view for view in found if view.status != "left" or view.name not in names]
 
 
 def _parse_member_selection(

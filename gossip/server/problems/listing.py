@@ -40,7 +40,9 @@ LOSS_KINDS: Final = ("member_dead", "partitioned")  # critical if the node has l
 _NAME_CONFLICTS_MAX: Final = 10
 # These remedies are templates for `_format_remedy`, because the program's name is not known at import time.
 _CHECK_REMEDY: Final = "repair the service or its check; `{program} checks` on the host reruns it"
-_PEER_CHECK_REMEDY: Final = "repair the service or its check; `{program} checks --on HOST` shows its result"
+_PEER_CHECK_REMEDY: Final = (
+    "repair the service or its check; see `{program} checks` there, or with `--on HOST`"
+)
 _OUTAGES: Final[Mapping[OutageKind, tuple[str, str]]] = {
     OutageKind.DEAD: ("member_dead", "check the host, its network and its gossipd"),
     OutageKind.STOPPED: ("member_dead", "look in the host's log for the cause, and start gossipd"),
@@ -191,8 +193,8 @@ def _describe_unhealthy_service(report: ServiceReport, tombstones: Sequence[Memb
         remedy = see_instances
     elif report.portless:
         remedy = (
-            f"if a role check sets the tag, {quote_command('checks --on HOST')} shows why it fails; "
-            "if none does, the tag is missing, holds no port number, or is misspelt in port_tag"
+            f"if a role check sets the tag, run {quote_command('checks')} on those hosts, or with "
+            "`--on HOST`; if none does, the tag is missing, holds no port number, or is misspelt in port_tag"
         )
     elif report.former:
         remedy = f"{quote_command('members')} shows what has happened to each host"

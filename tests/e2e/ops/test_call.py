@@ -186,7 +186,7 @@ def test_a_node_is_changed_and_stopped_without_call(spawn, tmp_path):
     for where in ("leaver", node.address, str(node.port)):
         ended = launch.run([*GOSSIPD, "call", where], "state 7\n", env=environment(tmp_path))
         assert (ended.returncode, ended.stdout) == (0, f"{node.address} --> 7\n")
-    assert _ended(tmp_path, "leave", "leaver")[2].endswith("to select a node, use --socket leaver\n")
+    assert _ended(tmp_path, "leave", "leaver")[2].endswith("a node of this host, use --socket leaver\n")
     assert _call(tmp_path, "web-99")[2].endswith("no running node of yours is named web-99 either\n")
     assert _ended(tmp_path, "leave", "--socket", "leaver") == (0, f"{node.address} is shutting down\n", "")
     assert node.wait_exit() == 0

@@ -72,7 +72,7 @@ def fake_node() -> FakeNodeApi:
                 "explain ADDRESS  show a node's status, its cause and history",
                 "  --records  show the reports received about the node, and their sources",
                 "  --json     one line of JSON, for scripts",
-                "  --on WORD  run it on these members instead; repeatable",
+                "  --on WORD  ask these members instead; starts no check; repeatable",
                 "example: explain 127.0.0.1:5002",
             ),
         ),

@@ -39,7 +39,7 @@ class Cluster(FakeNodeApi):
             view(1, "db-1", tags={"role": "db"}),
             view(2, "db-10", tags={"role": "db"}, failing=(FailingCheck("disk", 1, "full"),)),
         ]
-        self.blocked = [departed(3, "web-1", expected_back=True), departed(4, "worker", expected_back=False)]
+        self.blocked = [departed(3, "web-1", expected_back=True), departed(4, "worker"), departed(5, "db-1")]
 
     def read_members(self, members, text, timeout_s, max_bytes):
         self.sent.append((json.loads(text), max_bytes))
@@ -61,7 +61,9 @@ class Cluster(FakeNodeApi):
         ("lb-1 10.0.0.1", ["db-1", "lb-1"], True),
         ("role=db disk", ["db-10"], True),
         ("failing", ["db-10"], True),
-        ("*", ["db-1", "db-10", "lb-1", "web-1"], False),
+        ("*", ["db-1", "db-10", "lb-1", "web-1", "worker"], False),
+        ("db-1 worker", ["db-1", "worker"], False),
+        ("10.0.0.5", ["db-1"], False),
         ("worker", ["worker"], False),
         ("db-1 nobody", ["db-1"], False),
         ("role=db role=cache", ["db-1", "db-10"], False),
@@ -115,7 +117,7 @@ def test_many_hosts_share_the_limit_and_a_long_answer_says_what_to_do():
     node = Cluster(encode_read_answer(json=["x" * 100_000]))
     node.others = [replace(view(1, f"db-{port}"), address=f"10.0.0.1:{port}") for port in range(1000, 2000)]
     assert json.loads(run_command(node, "members --json --on db-1000").lines[0])["result"] == ["x" * 100_000]
-    rows = [*map(json.loads, run_command(node, "members --json --on db-*").lines)]
+    rows = [*map(json.loads, run_command(node, "members --json --on db-????").lines)]
     assert len(rows) == 1000 and all("select fewer hosts" in row["problem"] for row in rows)
 
 
@@ -126,7 +128,7 @@ def test_a_read_only_client_cannot_read_other_hosts():
 
 
 def test_a_host_as_an_argument_gets_the_form_with_on():
-    assert run_command(Cluster(), "checks db-1 w*").lines[0].endswith("use checks --on db-1 --on 'w*'")
+    assert run_command(Cluster(), "checks db-1 w*").lines[0].endswith("as in checks --on db-1 --on 'w*'")
 
 
 def test_tab_completes_the_hosts():
@@ -135,3 +137,21 @@ def test_tab_completes_the_hosts():
 
 def test_only_a_command_with_on_waits_for_other_members():
     assert command_in_line("status --on=db-1").is_slow and not command_in_line("status --json").is_slow
+
+
+def test_a_host_that_left_is_named_as_such():
+    assert run_command(Cluster(), "status --on worker").lines == ("worker (10.0.0.4:5001): it has left",)
+
+
+def test_remedies_are_marked_as_those_of_the_answering_host():
+    node = Cluster(encode_read_answer(lines=[("  warning: drained. Fix: run `gossipd undrain`", "suspect")]))
+    assert "on the host that reports" in run_command(node, "status --on db-1").hint
+    assert not run_command(Cluster(), "status --on db-1").hint
+
+
+@pytest.mark.parametrize(
+    "line", ["undrain --on db-1", "tags --on=db-1", "drain --on db-1", "reload --on db-1"]
+)
+def test_other_commands_say_which_ones_take_on(line):
+    result = run_command(Cluster(), line)
+    assert result.is_usage_error and "only status, checks" in result.lines[0]
