@@ -85,12 +85,25 @@ class OpenStream(Struct, frozen=True):
     hello: bytes
 
 
+class OfferOutcome(StrEnum):
+    """What has become of a `SendLeave`."""
+
+    ACCEPTED = "accepted"
+    FAILED = "failed"
+    LATE = "late"  # one of the other outcomes may still follow
+
+
 class SendLeave(Struct, frozen=True):
-    """Open a stream as for `OpenStream`, send the leave record `line`, and close it. Nothing is reported."""
+    """Open a stream as for `OpenStream`, send the whole `lines`, and close it when the peer has sent an ack.
+
+    The driver must call `Node.handle_offer_outcome` at the ack, at a failure, and after `late_s`. The core
+    ignores outcomes after the ack or failure. The driver may give up once `Node.leave_offers` is not pending.
+    """
 
     peer: Address
     hello: bytes
-    line: bytes
+    lines: bytes
+    late_s: float = 0.15
 
 
 class SendLines(Struct, frozen=True):

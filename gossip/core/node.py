@@ -36,11 +36,13 @@ from gossip.core.dissemination.broadcast import Broadcaster
 from gossip.core.dissemination.early_leave import EarlyLeave
 from gossip.core.dissemination.initial_sync import InitialSync
 from gossip.core.dissemination.join import JoinSchedule
+from gossip.core.dissemination.leave_offers import LeaveOffers
 from gossip.core.dissemination.requests import RequestScheduler
 from gossip.core.dissemination.streams import Stream, StreamOverlay
 from gossip.core.effects import (
     CloseStream,
     Instant,
+    OfferOutcome,
     Output,
     ReplyStep,
     ResolveJoinNames,
@@ -136,7 +138,8 @@ class Node:
         self._streams = StreamOverlay(live, rng)
         self.membership = Membership(live, self._local.record, rng, self._streams.peers)
         self.table = self.membership.table
-        self.early_leave = EarlyLeave(self.membership, self._streams)
+        self.early_leave = EarlyLeave(self.membership)
+        self.leave_offers = LeaveOffers(self.table, self._streams, rng)
         self._lag = self.membership.detector.lag
         self._hearsay = HearsayVerifier(live, self.membership, self._local, rng)
         self._renewals = BindingRenewals(self.membership, rng)
@@ -824,15 +827,20 @@ class Node:
     # Leaving, snapshots, and interrupted requests.
 
     def handle_stop(self, now: Instant, *, is_final: bool = False) -> Output:
-        """Broadcast a leave record, so that peers remove this node without suspecting it.
+        """Broadcast and offer a leave record, so that peers remove this node without suspecting it.
 
         After a final leave, peers do not expect the node back.
         """
         out = Output()
         self._local.is_leave_final = is_final
         self._broadcaster.announce(out, now, is_leaving=True)
-        for peer in self.early_leave.list_recipients():
-            self._broadcaster.send_leave(peer, out, now)
+        self._broadcaster.offer_leave(self.leave_offers.begin(self.early_leave.clients, now.mono), out, now)
+        return out
+
+    def handle_offer_outcome(self, peer: Address, outcome: OfferOutcome, now: Instant) -> Output:
+        """Handle the outcome of a `SendLeave`, and offer the leave record to further members if needed."""
+        out = Output()
+        self._broadcaster.offer_leave(self.leave_offers.handle_outcome(peer, outcome, now.mono), out, now)
         return out
 
     def snapshot(self, now: Instant) -> Snapshot:

@@ -17,7 +17,7 @@ from gossip.core.membership.local_node import LocalNode
 from gossip.core.membership.table import MemberTable
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
-from gossip.core.wire.messages import encode_hello
+from gossip.core.wire.messages import encode_hello, encode_relayed_probe
 from gossip.core.wire.record import Record
 from gossip.core.wire.signing import SignatureScheme
 
@@ -145,9 +145,11 @@ class Broadcaster:
         self._streams.mark_dialling(peer)
         out.effects.append(OpenStream(peer, self._sign_hello(peer, now)))
 
-    def send_leave(self, peer: Address, out: Output, now: Instant) -> None:
-        """Send the local record, which is a leave record, to a peer that has no stream."""
-        out.effects.append(SendLeave(peer, self._sign_hello(peer, now), self._local.record.line))
+    def offer_leave(self, peers: Iterable[Address], out: Output, now: Instant) -> None:
+        """Send the local leave record to `peers` on new streams, with a probe whose ack confirms it."""
+        for peer in peers:
+            lines = self._local.record.line + b"\n" + encode_relayed_probe(peer, ()) + b"\n"
+            out.effects.append(SendLeave(peer, self._sign_hello(peer, now), lines))
 
     def close_stream(self, stream_id: int, out: Output, now: Instant) -> None:
         """Close a stream and emit StreamEnded, if the stream is still open."""

@@ -3,18 +3,15 @@
 A leave record travels on streams. But a peer admits a node as soon as the node answers a request, and streams
 open only later. If the node stopped in between, that peer would declare it dead.
 
-So until a peer has dialled it, the node remembers who has sent it requests, and takes its leave record to the
+So until a peer has dialled it, the node remembers who has sent it requests, and `LeaveOffers` begins with the
 members among them. A request shows only the client's IP, so a node without data cannot do that. It briefly
-waits instead, because the peer that has found it dials at once. A node without clients does neither.
+waits instead, because the peer that has found it dials at once.
 """
 
-from itertools import islice
 from math import inf
 
 from gossip.core.bounded_dict import put_bounded
-from gossip.core.dissemination.streams import StreamOverlay
 from gossip.core.membership.lifecycle import Membership
-from gossip.core.wire.address import Address
 
 _MAX_PEERS = 8
 _DIAL_S = 0.5  # from a peer's request to its stream
@@ -24,34 +21,21 @@ _SILENT_DIAL_S = 0.1  # such a peer needs no TLS handshake, and most silent clie
 class EarlyLeave:
     """The clients of a node that no peer has dialled yet. Times are monotonic seconds."""
 
-    def __init__(self, membership: Membership, streams: StreamOverlay) -> None:
+    def __init__(self, membership: Membership) -> None:
         self._membership = membership
-        self._streams = streams
-        self._clients: dict[str, float] = {}  # by IP: until when its first request may lead to a stream
+        self.clients: dict[str, float] = {}  # by IP: until when its first request may lead to a stream
         self._was_dialled = False
 
     def observe_request(self, client_host: str, now: float, *, is_native: bool) -> None:
-        if not self._was_dialled and client_host not in self._clients:
+        if not self._was_dialled and client_host not in self.clients:
             wait_s = _DIAL_S if is_native else _SILENT_DIAL_S
-            put_bounded(self._clients, client_host, now + wait_s, _MAX_PEERS)
+            put_bounded(self.clients, client_host, now + wait_s, _MAX_PEERS)
 
     def observe_inbound_stream(self) -> None:
         self._was_dialled = True
-        self._clients.clear()
+        self.clients.clear()
 
     def expects_stream(self, now: float) -> bool:
         """Return whether a stop should wait, because an unknown peer may be about to dial this node."""
-        unknown = (at for host, at in self._clients.items() if not self._membership.has_member_near(host))
+        unknown = (at for host, at in self.clients.items() if not self._membership.has_member_near(host))
         return now < max(unknown, default=-inf)
-
-    def list_recipients(self) -> list[Address]:
-        """Return the members that may have admitted this node, but have no stream with it."""
-        neighbours = {*self._streams.peers()}
-        recipients = (
-            peer
-            for peer in self._membership.native_peers
-            if peer.host in self._clients
-            and peer not in neighbours
-            and not self._membership.members[peer].suspicion.failed_probes
-        )
-        return [*islice(recipients, _MAX_PEERS)]

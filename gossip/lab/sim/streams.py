@@ -10,8 +10,9 @@ from random import Random
 from typing import Protocol
 
 from gossip.core.dissemination.heartbeats import SilenceRule, derive_silence_rule
-from gossip.core.effects import Instant, Output, SendLeave
+from gossip.core.effects import Instant, OfferOutcome, Output, SendLeave, SendLines
 from gossip.core.wire.address import Address
+from gossip.core.wire.messages import ALIVE
 from gossip.core.wire.reply import RequestFailure
 from gossip.lab.sim.network import FIRST_RETRANSMISSION_S, SimNetwork
 from gossip.lab.sim.node import SimNode
@@ -39,6 +40,10 @@ class World(Protocol):
     ) -> None: ...
 
     def find_node(self, address: Address) -> SimNode | None: ...
+
+    def read_clock(self, sim_node: SimNode) -> Instant: ...
+
+    def apply_output(self, sim_node: SimNode, out: Output) -> None: ...
 
     def handle[*Args](
         self, sim_node: SimNode, handler: Callable[[*Args, Instant], Output], *args: *Args
@@ -174,21 +179,43 @@ class SimulatedStreams:
             self._world.handle(client, client.node.handle_dial_failure, peer)
 
     def send_leave(self, client: SimNode, leave: SendLeave) -> None:
-        """Deliver a hello, a leave record and the stream's end at once, although the client has stopped."""
-        world = self._world
-        target = world.find_node(leave.peer)
-        if target is None or not target.alive or self._network.is_blocked(client.address, target.address):
-            return
+        """Offer a leave record, although the client counts as stopped. A restart ends its further offers.
 
-        def arrive() -> None:
+        A refusal takes one round trip and an ack three. In between, the whole stream arrives at once.
+        """
+        world = self._world
+        leaver = client.node
+        target = world.find_node(leave.peer)
+        round_trip_s = 2 * self._network.draw_delay_s(client.address, leave.peer)
+
+        def report(outcome: OfferOutcome) -> None:
+            if client.node is leaver:
+                world.handle(client, leaver.handle_offer_outcome, leave.peer, outcome)
+
+        def connect() -> None:
+            if target and (target.silent or self._network.is_blocked(client.address, target.address)):
+                return
+            if target is None or not target.alive or target.node.local_record.is_leaving:
+                report(OfferOutcome.FAILED)
+            else:
+                deliver = partial(world.when_awake, target, target.generation, partial(arrive, target))
+                world.call_at(world.now + round_trip_s, deliver)
+
+        def arrive(target: SimNode) -> None:
+            if not leaver.leave_offers.is_pending(world.read_clock(client).mono):
+                return  # the process has ended before the greeting
             stream_id = next(self._stream_ids)
             node = target.node
             world.handle(target, node.handle_inbound_stream, stream_id, client.address.host, leave.hello)
-            world.handle(target, node.handle_stream_lines, stream_id, [leave.line])
+            out = node.handle_stream_lines(stream_id, leave.lines.splitlines(), world.read_clock(target))
+            world.apply_output(target, out)
             world.handle(target, node.handle_stream_end, stream_id)
+            has_ack = any(isinstance(each, SendLines) and each.data.startswith(ALIVE) for each in out.effects)
+            outcome = OfferOutcome.ACCEPTED if has_ack else OfferOutcome.FAILED
+            world.call_at(world.now + round_trip_s, partial(report, outcome))
 
-        arrives = world.now + self._network.draw_delay_s(client.address, leave.peer)
-        world.call_at(arrives, partial(world.when_awake, target, target.generation, arrive))
+        world.call_at(world.now + round_trip_s, connect)
+        world.call_at(world.now + leave.late_s, partial(report, OfferOutcome.LATE))
 
     def list_ids(self, sim_node: SimNode) -> list[int]:
         """Return the ids of a node's open stream ends."""

@@ -289,7 +289,7 @@ class SimulatedWorld(Scheduler):
                 self.streams.dial(sim_node, peer, hello)
             case fx.SendLeave():
                 self._report_sent(effect.hello)
-                self._report_sent(effect.line + b"\n")
+                self._report_sent(effect.lines)
                 self.streams.send_leave(sim_node, effect)
             case fx.SendLines(stream, data):
                 self._report_sent(data)

@@ -32,13 +32,19 @@ from gossip.server.log.daemon_events import ProcessPaused
 from gossip.server.net.connection import Connection
 
 _REQUEST_GRACE_S = 1.0  # how long requests in flight may continue at shutdown
-_STREAM_POLL_S = 0.01
+_STREAM_POLL_S = 0.005
 _LONG_PAUSE_S = 5.0  # must exceed `GossipSettings.tick_s`, the longest time between two timers of the core
 
 
 def _read_uptime() -> float:
     """Read Linux's boot time, which unlike the monotonic clock also advances while the host is suspended."""
     return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
+
+
+def _wait_while(condition: Callable[[float], bool], deadline: float) -> None:
+    """Wait while `condition` holds for the monotonic time, but at most until `deadline`."""
+    while time.monotonic() < deadline and condition(time.monotonic()):
+        gevent.sleep(_STREAM_POLL_S)
 
 
 class Driver:
@@ -87,26 +93,23 @@ class Driver:
     def shut_down(
         self, deadline: float, *, announce_leave: bool, is_final: Callable[[], bool] = lambda: False
     ) -> None:
-        """Cancel timers and close all connections. Requests may continue until the monotonic `deadline`.
+        """Cancel timers and close all connections. The monotonic `deadline` limits all waiting.
 
         `is_final` decides the kind of leave once the listeners are closed, and may block briefly.
         """
         if announce_leave:
-            self._wait_for_first_stream(min(deadline, time.monotonic() + _REQUEST_GRACE_S))
+            first_stream_by = min(deadline, time.monotonic() + _REQUEST_GRACE_S)
+            _wait_while(self.node.early_leave.expects_stream, first_stream_by)
         self.listeners.stop()
         background = [*self._timers.values(), self._joiner.attempt]
         gevent.killall([greenlet for greenlet in background if greenlet is not None])
         if announce_leave:
             self.execute(self.node.handle_stop(is_final=is_final(), now=now()))
         self.streams.close_all()
-        deadline = min(deadline, time.monotonic() + _REQUEST_GRACE_S)
-        self.requests.queues.finish(deadline - time.monotonic())
-        self.streams.finish_leaves(deadline - time.monotonic())
+        self.requests.queues.finish(min(deadline - time.monotonic(), _REQUEST_GRACE_S))
+        _wait_while(self.node.leave_offers.is_pending, deadline)
+        self.streams.leaves.kill()
         self.listeners.close_clients()
-
-    def _wait_for_first_stream(self, deadline: float) -> None:
-        while time.monotonic() < deadline and self.node.early_leave.expects_stream(time.monotonic()):
-            gevent.sleep(_STREAM_POLL_S)
 
     def apply_settings(self, settings: Settings) -> None:
         """Pass changed settings to the core and the listeners."""

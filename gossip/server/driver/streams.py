@@ -1,6 +1,7 @@
 """Open, accept and close streams, and pass their lines to the core."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from itertools import batched, count
 from math import ceil
@@ -8,10 +9,11 @@ from math import ceil
 import gevent
 from gevent.pool import Group
 
-from gossip.core.effects import Output, SendLeave
+from gossip.core.effects import OfferOutcome, Output, SendLeave
 from gossip.core.node import Node
 from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
+from gossip.core.wire.messages import ALIVE
 from gossip.core.wire.record import RECORD_PREFIX
 from gossip.server.driver.handlers import Execute, Turns, find_refusal, now
 from gossip.server.driver.supervisor import Supervisor
@@ -45,7 +47,7 @@ class Streams:
         self._on_refusal = on_refusal
         self.open: dict[int, PeerStream] = {}
         self._ids = count(1)
-        self._leaves = Group()
+        self.leaves = Group()
         self._is_closed = False
 
     def dial(self, peer: Address, hello: bytes) -> None:
@@ -64,7 +66,13 @@ class Streams:
     def accept(
         self, connection: Connection, client_ip: str, hello: bytes, certificate_ips: frozenset[str] | None
     ) -> None:
-        """Run an inbound stream in a greenlet. If the core refuses the stream, send the reason."""
+        """Run an inbound stream in a greenlet. If the core refuses the stream, send the reason.
+
+        A stopping node closes the connection, or a peer that stops too would rely on it to spread its leave.
+        """
+        if self._supervisor.stopping.is_set() and not self._node.early_leave.expects_stream(now().mono):
+            connection.close()
+            return
         stream_id = next(self._ids)
         is_verified = partial(self._node.is_stream_authenticated, stream_id)
         stream = PeerStream(connection, self._settings.current.streams, is_verified=is_verified)
@@ -128,18 +136,21 @@ class Streams:
             self.close(stream_id)
 
     def send_leave(self, leave: SendLeave) -> None:
-        """Deliver a leave record on a stream of its own, in a greenlet."""
-        self._leaves.spawn(self._deliver_leave, leave)
+        """Offer a leave record on a stream of its own, in a greenlet that `leaves` holds."""
+        self.leaves.spawn(self._offer_leave, leave)
 
-    def _deliver_leave(self, leave: SendLeave) -> None:
-        try:
+    def _offer_leave(self, leave: SendLeave) -> None:
+        def report(outcome: OfferOutcome) -> None:
+            self._execute(self._node.handle_offer_outcome(leave.peer, outcome, now()))
+
+        def close_at_ack(lines: list[bytes]) -> None:
+            if any(line.startswith(ALIVE) for line in lines):
+                stream.close()
+                report(OfferOutcome.ACCEPTED)
+
+        self.leaves.add(gevent.spawn_later(leave.late_s, report, OfferOutcome.LATE))
+        with suppress(OSError):
             stream = self._transport.open_stream(leave.peer, leave.hello)
-        except OSError:
-            return
-        stream.send(leave.line + b"\n")
-        stream.run(on_lines=lambda _: stream.close())  # at the greeting; it ends when the peer has closed too
-
-    def finish_leaves(self, within_s: float) -> None:
-        """Wait up to `within_s` for `send_leave`, and then give up."""
-        self._leaves.join(timeout=max(0.0, within_s))
-        self._leaves.kill()
+            stream.send(leave.lines)
+            stream.run(close_at_ack)
+        report(OfferOutcome.FAILED)

@@ -1,10 +1,13 @@
 """What an observer reports about members that leave on purpose, in simulated clusters."""
 
+from random import Random
+
 import pytest
 
 from gossip.core import events as ev
 from gossip.core.settings import NodeSettings, Settings
-from gossip.lab.sim.roster import make_node_address
+from gossip.lab.sim.roster import Roster, make_node_address
+from gossip.lab.sim.scenario import Links, Scenario
 from gossip.lab.sim.world import SimulatedWorld
 
 SEED, OBSERVER, *OTHERS = map(make_node_address, range(1, 15))
@@ -53,6 +56,21 @@ def test_an_orderly_restart_of_a_site_causes_no_death(seed, reused):
     site.run_until(site.now + 20)
     assert set(statuses) == {"left"}
     assert len(site.list_dead_and_absent()[1]) == len(OTHERS)
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("delay_s", [0.001, 0.05])
+def test_hosts_that_stop_together_have_all_left(seed, delay_s):
+    world = SimulatedWorld(seed, Links(delay_low_s=delay_s / 2, delay_high_s=delay_s))
+    roster = Roster(world, Scenario(nodes=20), Random(seed))
+    roster.start()
+    world.run_until(4)
+    statuses = []
+    world.observe(lambda _, event, __: statuses.append(event.status), ev.MemberBlacklisted)
+    for address in Random(seed).sample(roster.addresses, 17):
+        world.stop(address)
+    world.run_until(14)
+    assert statuses == ["left"] * 17 * 3
 
 
 @pytest.mark.parametrize("new_address", OTHERS[2:4])

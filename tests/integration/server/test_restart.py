@@ -8,11 +8,12 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from unittest.mock import Mock
 
 import gevent
 import pytest
 
-from gossip.core.dissemination import early_leave
+from gossip.core.dissemination import early_leave, leave_offers
 from gossip.core.snapshot import PersistedTombstone, Snapshot
 from gossip.core.wire.address import Address
 from gossip.server import snapshot_store
@@ -73,6 +74,7 @@ def test_a_node_without_a_stream_delivers_its_leave(start, monkeypatch, knows_pe
     """The peer has admitted the node. If the node does not know it, the peer's dial is still under way."""
     monkeypatch.setattr(early_leave, "_SILENT_DIAL_S", 60.0)
     monkeypatch.setattr(driver, "_REQUEST_GRACE_S", 60.0)
+    monkeypatch.setattr(leave_offers, "_OFFERING_S", 60.0)
     dials = []
     dial = Streams.dial
     monkeypatch.setattr(Streams, "dial", lambda *arguments: dials.append(arguments))
@@ -86,6 +88,40 @@ def test_a_node_without_a_stream_delivers_its_leave(start, monkeypatch, knows_pe
     leaver.shut_down()
     wait_until(peer.blacklist, "the verdict")
     assert [row.status for row in peer.blacklist()] == ["left"]
+
+
+@pytest.mark.parametrize("obstacle", ["stopped", "stopping", "silent"])
+def test_a_leave_passes_members_that_do_not_accept_it(start, monkeypatch, obstacle):
+    """No streams are open, so a survivor learns of the leave only if it gets an offer of its own."""
+    monkeypatch.setattr(leave_offers, "_OFFERING_S", 600.0)
+    monkeypatch.setattr(Streams, "dial", lambda *_: None)
+    leaver, *others = (
+        start(each, pull_timeout_s=600.0, shutdown_s=60.0).daemon for each in free_addresses(7)
+    )
+    obstacles, survivors = others[:3], others[3:]
+    for other in others:
+        leaver.join(other.address)
+        other.join(leaver.address)
+    wait_until(lambda: len(leaver.members()) == 7, "the leaver's members")
+    wait_until(lambda: all(leaver.address in each.driver.node.table for each in survivors), "its admission")
+    offers = leaver.driver.node.leave_offers
+    order = [each.address for each in others]
+    monkeypatch.setattr(offers, "_rng", Mock(shuffle=lambda peers: peers.sort(key=order.index)))
+    leaver.driver.node.early_leave.observe_inbound_stream()
+    held = []
+    for each in obstacles:
+        if obstacle == "stopped":
+            each.driver.listeners.stop()
+        elif obstacle == "stopping":
+            each.stopping.set()
+        else:
+            monkeypatch.setattr(each.driver.streams, "accept", lambda connection, *_: held.append(connection))
+    leaver.shut_down()
+    assert not offers.is_pending(time.monotonic())
+    for connection in held:
+        connection.close()
+    for survivor in survivors:
+        assert {row.entry.address: row.status for row in survivor.blacklist()}[leaver.address] == "left"
 
 
 def test_member_announces_its_leave_and_can_rejoin(start: StartDaemon) -> None:

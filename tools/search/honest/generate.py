@@ -50,7 +50,8 @@ _TAILS_S = (30.0, 30.0, 120.0)  # the longest lets the cluster become idle
 _SHORTAGE_EVERY = 20  # seeds
 _SHORTAGE_SIZES = range(30, 46)
 _NODES_PER_CORE = (25, 50, 100, 100)  # up to the limit under Sizing in docs/DEPLOYMENT.md
-_FAILOVER_EVERY = 10  # seeds
+_DEDICATED_EVERY = 10  # seeds
+_DEDICATED = {7: "failover", 3: "scale_in"}  # incidents with seeds of their own, by the seed's remainder
 _MAX_GROUP_LINKS = 1600  # each link that a fault breaks costs CPU time for as long as the fault lasts
 
 
@@ -302,6 +303,18 @@ class _Draw:
         outages = [Outage(nodes, at_s, for_s, how=how) for nodes in ((self._node(),), site, self._all)]
         yield rng.choice((*outages, Cut(site, at_s, for_s, others=self._others(site), how=how)))
 
+    def scale_in(self, at_s: float) -> Iterator[Fault]:
+        """Stop a random share of the cluster gracefully and for good, at once or milliseconds apart."""
+        rng = self._rng
+        count = int(len(self._all) * rng.uniform(0.4, 0.95))
+        gap_s = rng.choice((0.0, 0.0, 0.002, 0.01))
+        nodes = rng.sample(self._all, count)
+        if not gap_s:
+            yield Restart(tuple(sorted(nodes)), at_s, how="leave")
+            return
+        for number, node in enumerate(nodes):
+            yield Restart((node,), round(at_s + number * gap_s, 3), how="leave")
+
 
 INCIDENTS: dict[str, Callable[[_Draw, float], Iterator[Fault]]] = {
     incident.__name__: incident
@@ -324,6 +337,7 @@ INCIDENTS: dict[str, Callable[[_Draw, float], Iterator[Fault]]] = {
         _Draw.relayed,
         _Draw.loss,
         _Draw.failover,
+        _Draw.scale_in,
     )
 }
 
@@ -364,13 +378,13 @@ def _generate_shortage(seed: int, sizes: Sequence[int]) -> Plan:
 def _list_allowed(seed: int, incidents: Collection[str]) -> list[str]:
     """Return the kinds of incident to draw from.
 
-    By default, failovers have seeds of their own, because most other incidents would excuse a death.
+    By default, some kinds have seeds of their own, because most other incidents would excuse a death.
     """
     if incidents:
         return [name for name in INCIDENTS if name in incidents]
-    if (seed + 3) % _FAILOVER_EVERY == 0:
-        return ["failover"]
-    return [name for name in INCIDENTS if name != "failover"]
+    if dedicated := _DEDICATED.get(seed % _DEDICATED_EVERY):
+        return [dedicated]
+    return [name for name in INCIDENTS if name not in _DEDICATED.values()]
 
 
 def generate_plan(seed: int, sizes: Sequence[int] = (), incidents: Collection[str] = ()) -> Plan:

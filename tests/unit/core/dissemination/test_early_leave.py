@@ -4,15 +4,16 @@ import pytest
 
 from gossip.core.effects import SendLeave
 from gossip.core.wire.messages import ASK
-from tests.support.core.harness import A, B, C, NodeHarness
+from tests.support.core.harness import A, B, C, NodeHarness, nth_address
+
+MEMBERS = [A, B, *map(nth_address, range(100, 120))]
 
 
 @pytest.fixture
 def world():
-    """Return a node that has just restarted with the members A and B."""
+    """Return a node that has just restarted with its members."""
     world = NodeHarness(streams={"dialled": 0})
-    world.admit(A)
-    world.admit(B)
+    world.admit(*MEMBERS)
     world.node = world.new_node(saved=world.node.snapshot(world.now))
     return world
 
@@ -24,29 +25,32 @@ def stop(world):
     return waits, [each.peer for each in effects if isinstance(each, SendLeave)]
 
 
-def test_a_node_that_nobody_has_contacted_stops_at_once(world):
-    assert stop(world) == (False, [])
+def test_a_node_that_nobody_has_contacted_does_not_wait(world):
+    assert not world.node.early_leave.expects_stream(world.mono)
 
 
 @pytest.mark.parametrize("request_line", [ASK, b""])
-def test_a_member_that_has_probed_gets_the_leave_although_another_has_a_stream(world, request_line):
+def test_every_member_that_has_probed_gets_the_leave_although_another_has_a_stream(world, request_line):
     world.open_outbound(B)
-    for peer in A, B:
+    clients = MEMBERS[-5:]
+    for peer in B, *clients:
         world.node.reply_to(peer.host, request_line, world.now)
-    assert stop(world) == (False, [A])
+    waits, recipients = stop(world)
+    assert not waits
+    assert sorted(recipients) == sorted(clients)
 
 
-def test_a_node_that_was_dialled_uses_only_its_streams(world):
-    world.node.reply_to(A.host, ASK, world.now)
+def test_a_node_that_was_dialled_waits_for_no_client(world):
+    world.node.reply_to(C.host, ASK, world.now)
     world.open_inbound(B)
     world.node.reply_to(C.host, ASK, world.now)
-    assert stop(world) == (False, [])
+    assert not world.node.early_leave.expects_stream(world.mono)
 
 
 def test_only_the_first_request_of_an_unknown_client_delays_a_stop(world):
     for expected in True, False:
         world.node.reply_to(C.host, b"", world.now)
-        assert stop(world) == (expected, [])
+        assert world.node.early_leave.expects_stream(world.mono) == expected
         world.mono += 0.11
 
 

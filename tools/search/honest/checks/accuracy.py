@@ -1,10 +1,10 @@
-"""Accuracy: no node declares a member dead that runs and can be reached."""
+"""Accuracy: no node declares a member dead that runs and can be reached, or that has stopped gracefully."""
 
 from gossip.core import events as ev
 from gossip.lab.sim.node import SimNode
 from tools.search.honest.checks.base import Check, Violation
 from tools.search.honest.cluster import HonestCluster
-from tools.search.honest.plan import Restart
+from tools.search.honest.plan import Distance, Fault, Join, Restart
 
 _VERDICT_S = 10.0  # a verdict may rest on what happened this long ago
 
@@ -34,6 +34,9 @@ class Accuracy(Check):
         tombstone = sim_node.node.views.tombstone(event.member, self.world.read_clock(sim_node))
         if tombstone is not None and tombstone.state is None:  # never a member
             return
+        if event.status == "dead" and self._has_left_undisturbed(member):
+            self.report(observer, member, f"{text}, although it stopped gracefully")
+            return
         period = self.look_back(_VERDICT_S)
         suspicion = sim_node.settings.suspicion
         is_refused = any(cut.how == "refused" for cut in period.list_cuts(observer, member))
@@ -50,3 +53,17 @@ class Accuracy(Check):
             self.report(observer, member, f"{text} after a short outage")
         elif self.is_reached_by_neighbours(sim_node, member, period):
             self.report(observer, member, f"{text}, although most of its neighbours reach it")
+
+    def _has_left_undisturbed(self, member: int) -> bool:
+        """Return whether a member has stopped gracefully, and the only faults so far are such stops for good.
+
+        A node that restarts without its data cannot pass on the leave records that it had accepted.
+        """
+        faults = [
+            each for each in self.plan.find(Fault, 0, self.world.now) if not isinstance(each, Distance | Join)
+        ]
+        are_leaves = all(
+            isinstance(each, Restart) and each.how == "leave" and each.until_s > self.world.now
+            for each in faults
+        )
+        return are_leaves and any(member in each.nodes for each in faults)
