@@ -103,7 +103,7 @@ class SendLeave(Struct, frozen=True):
     peer: Address
     hello: bytes
     lines: bytes
-    late_s: float = 0.15
+    late_s: float
 
 
 class SendLines(Struct, frozen=True):

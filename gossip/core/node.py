@@ -139,7 +139,6 @@ class Node:
         self.membership = Membership(live, self._local.record, rng, self._streams.peers)
         self.table = self.membership.table
         self.early_leave = EarlyLeave(self.membership)
-        self.leave_offers = LeaveOffers(self.table, self._streams, rng)
         self._lag = self.membership.detector.lag
         self._hearsay = HearsayVerifier(live, self.membership, self._local, rng)
         self._renewals = BindingRenewals(self.membership, rng)
@@ -160,6 +159,7 @@ class Node:
             self.membership, self._requests, self._join_schedule, self._self_check, now.mono
         )
         self._broadcaster = Broadcaster(live, self._local, self.table, self._streams, signatures)
+        self.leave_offers = LeaveOffers(self.membership, self._streams, self._broadcaster, rng)
         self._liveness = self._build_liveness()
         self.messages = UserMessages(live, self._local, self.membership, now, saved.messages if saved else ())
         self.anti_entropy = self._build_anti_entropy()
@@ -834,13 +834,13 @@ class Node:
         out = Output()
         self._local.is_leave_final = is_final
         self._broadcaster.announce(out, now, is_leaving=True)
-        self._broadcaster.offer_leave(self.leave_offers.begin(self.early_leave.clients, now.mono), out, now)
+        self.leave_offers.begin(self.early_leave.clients, out, now)
         return out
 
     def handle_offer_outcome(self, peer: Address, outcome: OfferOutcome, now: Instant) -> Output:
         """Handle the outcome of a `SendLeave`, and offer the leave record to further members if needed."""
         out = Output()
-        self._broadcaster.offer_leave(self.leave_offers.handle_outcome(peer, outcome, now.mono), out, now)
+        self.leave_offers.handle_outcome(peer, outcome, out, now)
         return out
 
     def snapshot(self, now: Instant) -> Snapshot:

@@ -145,11 +145,10 @@ class Broadcaster:
         self._streams.mark_dialling(peer)
         out.effects.append(OpenStream(peer, self._sign_hello(peer, now)))
 
-    def offer_leave(self, peers: Iterable[Address], out: Output, now: Instant) -> None:
-        """Send the local leave record to `peers` on new streams, with a probe whose ack confirms it."""
-        for peer in peers:
-            lines = self._local.record.line + b"\n" + encode_relayed_probe(peer, ()) + b"\n"
-            out.effects.append(SendLeave(peer, self._sign_hello(peer, now), lines))
+    def offer_leave(self, peer: Address, late_s: float, out: Output, now: Instant) -> None:
+        """Send the local leave record on a new stream, followed by a probe whose ack confirms it."""
+        lines = self._local.record.line + b"\n" + encode_relayed_probe(peer, ()) + b"\n"
+        out.effects.append(SendLeave(peer, self._sign_hello(peer, now), lines, late_s))
 
     def close_stream(self, stream_id: int, out: Output, now: Instant) -> None:
         """Close a stream and emit StreamEnded, if the stream is still open."""

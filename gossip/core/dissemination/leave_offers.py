@@ -11,52 +11,56 @@ from math import inf
 from random import Random
 from typing import assert_never
 
+from gossip.core.dissemination.broadcast import Broadcaster
 from gossip.core.dissemination.streams import StreamOverlay
-from gossip.core.effects import OfferOutcome
-from gossip.core.membership.table import MemberTable
+from gossip.core.effects import Instant, OfferOutcome, Output
+from gossip.core.membership.lifecycle import Membership
 from gossip.core.wire.address import Address
 
 _ACCEPTANCES = 3
 _OFFERING_S = 1.0
+_MAX_LATE_S = 0.5
 _MAX_AWAITED = 16
 
 
 class LeaveOffers:
-    """Choose the members that get an offer, and decide when to stop. Times are monotonic seconds."""
+    """Choose the members that get an offer, and decide when to stop."""
 
-    def __init__(self, table: MemberTable, streams: StreamOverlay, rng: Random) -> None:
-        self._table = table
+    def __init__(
+        self, membership: Membership, streams: StreamOverlay, broadcaster: Broadcaster, rng: Random
+    ) -> None:
+        self._membership = membership
         self._streams = streams
+        self._broadcaster = broadcaster
         self._rng = rng
         self._untried: list[Address] = []
         self._open: set[Address] = set()
-        self._missing = 0  # acceptances
         self._late: set[Address] = set()
+        self._missing = 0  # acceptances
         self._failures = 0
         self._until = -inf
 
-    def begin(self, client_hosts: Collection[str], now: float) -> list[Address]:
-        """Return the first recipients. Members on `client_hosts` may have just admitted this node.
+    def begin(self, client_hosts: Collection[str], out: Output, now: Instant) -> None:
+        """Make the first offers. Members on `client_hosts` may have just admitted this node.
 
         They all get an offer, because a peer that has not admitted the node would not forward its record.
         Neighbours have the record already, and come last: their acks spare the wait for a silent member.
         """
         neighbours = {*self._streams.peers()}
-        members = self._table.members
-        peers = [peer for peer in self._table.native_peers if not members[peer].suspicion.failed_probes]
+        members = self._membership.members
+        peers = [peer for peer in self._membership.native_peers if not members[peer].suspicion.failed_probes]
         if neighbours.issuperset(peers):
-            return []
+            return
         clients = {peer for peer in peers if peer.host in client_hosts} - neighbours
         self._rng.shuffle(peers)
         self._untried = sorted(peers, key=lambda peer: (peer not in clients, peer in neighbours))
         self._missing = max(_ACCEPTANCES, min(len(clients), _MAX_AWAITED))
-        self._until = now + _OFFERING_S
-        return self._take_recipients()
+        self._until = now.mono + _OFFERING_S
+        self._offer(out, now)
 
-    def handle_outcome(self, peer: Address, outcome: OfferOutcome, now: float) -> list[Address]:
-        """Return the next recipients."""
+    def handle_outcome(self, peer: Address, outcome: OfferOutcome, out: Output, now: Instant) -> None:
         if peer not in self._open:
-            return []
+            return
         match outcome:
             case OfferOutcome.ACCEPTED:
                 self._open.remove(peer)
@@ -64,21 +68,27 @@ class LeaveOffers:
             case OfferOutcome.FAILED:
                 self._open.remove(peer)
                 self._failures += 1
-            case OfferOutcome.LATE:  # the member may only be distant, so its offer stays open
+            case OfferOutcome.LATE:  # the member may only be busy, so its offer stays open
                 self._late.add(peer)
             case _:
                 assert_never(outcome)
-        return self._take_recipients() if now < self._until and self._missing > 0 else []
+        if self._missing > 0 and now.mono < self._until:
+            self._offer(out, now)
 
     def is_pending(self, now: float) -> bool:
-        """Return whether a stop should wait for the open offers."""
-        return bool(self._open) and self._missing > 0 and now < self._until
+        """Return whether a stop should wait, at the monotonic time `now`.
 
-    def _take_recipients(self) -> list[Address]:
+        Surplus offers may finish unless they are late, because a peer warns of an aborted TLS handshake.
+        """
+        awaited = self._open if self._missing > 0 else self._open - self._late
+        return bool(awaited) and now < self._until
+
+    def _offer(self, out: Output, now: Instant) -> None:
         # Each failure adds two offers. Three at a time would reach only thirty members in a second at a round
         # trip of 0.1 s, which is too few if nine hosts in ten have stopped.
-        count = max(0, min(self._missing + self._failures, _MAX_AWAITED) - len(self._open - self._late))
-        recipients = self._untried[:count]
-        del self._untried[:count]
-        self._open.update(recipients)
-        return recipients
+        limit = min(self._missing + self._failures, _MAX_AWAITED)
+        while self._untried and len(self._open - self._late) < limit:
+            peer = self._untried.pop(0)
+            self._open.add(peer)
+            late_s = self._membership.detector.timeouts.probe_timeout_s(peer, now.mono)
+            self._broadcaster.offer_leave(peer, min(late_s, _MAX_LATE_S), out, now)

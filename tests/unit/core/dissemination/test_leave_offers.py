@@ -62,11 +62,14 @@ def test_neighbours_stand_in_for_a_silent_member(world):
     assert not is_pending(world)
 
 
-def test_a_late_ack_counts(world):
+def test_a_late_ack_counts_and_surplus_offers_may_finish_until_they_are_late(world):
     world.admit(*MEMBERS)
     distant = stop(world)
-    assert len(report(world, OfferOutcome.LATE, *distant)) == 3
+    surplus = report(world, OfferOutcome.LATE, *distant)
+    assert len(surplus) == 3
     report(world, OfferOutcome.ACCEPTED, *distant)
+    assert is_pending(world)
+    assert report(world, OfferOutcome.LATE, *surplus) == []
     assert not is_pending(world)
 
 
