@@ -61,6 +61,7 @@ class _Draw:
     def __init__(self, rng: Random, nodes: int) -> None:
         self._rng = rng
         self._all = tuple(range(1, nodes + 1))
+        self._running = [*self._all]  # not yet stopped by `scale_in`
         count = min(rng.choice((1, 1, 2, 2, 3, 4)), nodes - 1)
         borders = [0, *sorted(rng.sample(range(1, nodes), count - 1)), nodes]
         self.sites = [self._all[start:end] for start, end in pairwise(borders)]
@@ -304,14 +305,12 @@ class _Draw:
         yield rng.choice((*outages, Cut(site, at_s, for_s, others=self._others(site), how=how)))
 
     def scale_in(self, at_s: float) -> Iterator[Fault]:
-        """Stop a random share of the cluster gracefully and for good, at once or milliseconds apart."""
+        """Stop a random share of the remaining nodes gracefully and for good, at once or milliseconds apart."""
         rng = self._rng
-        count = int(len(self._all) * rng.uniform(0.4, 0.95))
+        count = int(len(self._running) * rng.uniform(0.4, 0.95))
         gap_s = rng.choice((0.0, 0.0, 0.002, 0.01))
-        nodes = rng.sample(self._all, count)
-        if not gap_s:
-            yield Restart(tuple(sorted(nodes)), at_s, how="leave")
-            return
+        nodes = rng.sample(self._running, count)
+        self._running = [each for each in self._running if each not in nodes]
         for number, node in enumerate(nodes):
             yield Restart((node,), round(at_s + number * gap_s, 3), how="leave")
 

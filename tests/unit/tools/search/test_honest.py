@@ -58,6 +58,8 @@ def judge(make_event, faults, prepare=lambda cluster: None):
         ((PacketLoss((2,), 19, share=0.2),), True),
         ((Outage((1,), 19, 4.5),), True),
         ((Cut((1, 3, 4), 19, 4.5, others=(2,)),), True),
+        ((Restart((2,), 19, how="leave"),), True),
+        ((Restart((2,), 19, how="leave"), Outage((1,), 18)), False),
         ((Outage((1,), 19, 4.6),), False),
         ((Outage((1,), 19, 4.5), Pause((2,), 18, 1)), False),
         ((Pause((2,), 19, 5),), False),
@@ -323,6 +325,14 @@ def test_plans_are_reproducible_and_cover_all_sizes_and_faults():
     assert {type(fault) for plan in plans for fault in plan.faults} == {*Fault.__subclasses__()}
     assert {len(plan.subnets) for plan in plans} == {0, 1, 2, 3, 4}
     assert any(3600 < fault.for_s < 10_000 for plan in plans for fault in plan.find(Restart, 0, 1000))
+
+
+def test_every_tenth_plan_stops_a_share_of_the_cluster_gracefully():
+    for seed in 3, 13, 23:
+        plan = generate_plan(seed, [20])
+        stops = [*plan.find(Restart, 0, inf)]
+        assert {(each.how, each.for_s) for each in stops} == {("leave", inf)}
+        assert 8 <= len({node for each in stops for node in each.nodes}) < 20
 
 
 def test_a_finding_is_shrunk_and_its_command_replays_it_with_a_trace(monkeypatch, capsys):
