@@ -7,6 +7,7 @@ from tools.search.honest.cluster import HonestCluster
 from tools.search.honest.plan import Distance, Fault, Join, Restart
 
 _VERDICT_S = 10.0  # a verdict may rest on what happened this long ago
+_MAX_OFFER_ROUND_TRIP_S = 0.08
 
 
 class Accuracy(Check):
@@ -55,15 +56,21 @@ class Accuracy(Check):
             self.report(observer, member, f"{text}, although most of its neighbours reach it")
 
     def _has_left_undisturbed(self, member: int) -> bool:
-        """Return whether a member has stopped gracefully, and the only faults so far are such stops for good.
+        """Return whether a member has stopped gracefully, and the only faults so far are such stops.
 
-        A node that restarts without its data cannot pass on the leave records that it had accepted.
+        A long round trip of the member is an excuse, because it offers its leave record for only a second.
         """
-        faults = [
-            each for each in self.plan.find(Fault, 0, self.world.now) if not isinstance(each, Distance | Join)
-        ]
-        are_leaves = all(
-            isinstance(each, Restart) and each.how == "leave" and each.until_s > self.world.now
-            for each in faults
-        )
-        return are_leaves and any(member in each.nodes for each in faults)
+        now = self.world.now
+        has_left = False
+        for fault in self.plan.find(Fault, 0, now):
+            match fault:
+                case Restart(how="leave") if fault.until_s > now:
+                    has_left |= member in fault.nodes
+                case Distance():
+                    if fault.round_trip_s > _MAX_OFFER_ROUND_TRIP_S and member in fault.nodes + fault.others:
+                        return False
+                case Join():
+                    pass
+                case _:
+                    return False
+        return has_left
