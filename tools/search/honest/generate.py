@@ -305,7 +305,7 @@ class _Draw:
         yield rng.choice((*outages, Cut(site, at_s, for_s, others=self._others(site), how=how)))
 
     def scale_in(self, at_s: float) -> Iterator[Fault]:
-        """Stop a random share of the remaining nodes gracefully and for good, at once or milliseconds apart."""
+        """Stop a random share of the remaining nodes gracefully, at once or milliseconds apart."""
         rng = self._rng
         count = int(len(self._running) * rng.uniform(0.4, 0.95))
         gap_s = rng.choice((0.0, 0.0, 0.002, 0.01))
