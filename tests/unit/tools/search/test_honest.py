@@ -324,7 +324,8 @@ def test_plans_are_reproducible_and_cover_all_sizes_and_faults():
     assert sum(plan.nodes > 100 for plan in plans) >= 3
     assert {type(fault) for plan in plans for fault in plan.faults} == {*Fault.__subclasses__()}
     assert {len(plan.subnets) for plan in plans} == {0, 1, 2, 3, 4}
-    assert any(3600 < fault.for_s < 10_000 for plan in plans for fault in plan.find(Restart, 0, 1000))
+    small = [generate_plan(seed, [4], ["restart"]) for seed in range(300)]  # only these may last for hours
+    assert any(3600 < fault.for_s < 10_000 for plan in small for fault in plan.find(Restart, 0, 1000))
 
 
 def test_every_tenth_plan_stops_a_share_of_the_cluster_gracefully():
