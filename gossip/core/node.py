@@ -36,11 +36,13 @@ from gossip.core.dissemination.broadcast import Broadcaster
 from gossip.core.dissemination.early_leave import EarlyLeave
 from gossip.core.dissemination.initial_sync import InitialSync
 from gossip.core.dissemination.join import JoinSchedule
+from gossip.core.dissemination.leave_offers import LeaveOffers
 from gossip.core.dissemination.requests import RequestScheduler
 from gossip.core.dissemination.streams import Stream, StreamOverlay
 from gossip.core.effects import (
     CloseStream,
     Instant,
+    OfferOutcome,
     Output,
     ReplyStep,
     ResolveJoinNames,
@@ -139,7 +141,7 @@ class Node:
         self._streams = StreamOverlay(live, rng)
         self.membership = Membership(live, self._local.record, rng, self._streams.peers)
         self.table = self.membership.table
-        self.early_leave = EarlyLeave(self.membership, self._streams)
+        self.early_leave = EarlyLeave(self.membership)
         self._lag = self.membership.detector.lag
         self._hearsay = HearsayVerifier(live, self.membership, self._local, rng)
         self._renewals = BindingRenewals(self.membership, rng)
@@ -160,6 +162,7 @@ class Node:
             self.membership, self._requests, self._join_schedule, self._self_check, now.mono
         )
         self._broadcaster = Broadcaster(live, self._local, self.table, self._streams, signatures)
+        self.leave_offers = LeaveOffers(self.membership, self._streams, self._broadcaster, rng)
         self._liveness = self._build_liveness()
         self.messages = UserMessages(live, self._local, self.membership, now, saved.messages if saved else ())
         self.anti_entropy = self._build_anti_entropy()
@@ -828,15 +831,20 @@ class Node:
     # Leaving, snapshots, and interrupted requests.
 
     def handle_stop(self, now: Instant, *, is_final: bool = False) -> Output:
-        """Broadcast a leave record, so that peers remove this node without suspecting it.
+        """Broadcast and offer a leave record, so that peers remove this node without suspecting it.
 
         After a final leave, peers do not expect the node back.
         """
         out = Output()
         self._local.is_leave_final = is_final
         self._broadcaster.announce(out, now, is_leaving=True)
-        for peer in self.early_leave.list_recipients():
-            self._broadcaster.send_leave(peer, out, now)
+        self.leave_offers.begin(self.early_leave.clients, out, now)
+        return out
+
+    def handle_offer_outcome(self, peer: Address, outcome: OfferOutcome, now: Instant) -> Output:
+        """Handle the outcome of a `SendLeave`, and offer the leave record to further members if needed."""
+        out = Output()
+        self.leave_offers.handle_outcome(peer, outcome, out, now)
         return out
 
     def snapshot(self, now: Instant) -> Snapshot:

@@ -1,12 +1,13 @@
-"""Accuracy: no node declares a member dead that runs and can be reached."""
+"""Accuracy: no node declares a member dead that runs and can be reached, or that has stopped gracefully."""
 
 from gossip.core import events as ev
 from gossip.lab.sim.node import SimNode
 from tools.search.honest.checks.base import Check, Violation
 from tools.search.honest.cluster import HonestCluster
-from tools.search.honest.plan import Restart
+from tools.search.honest.plan import Distance, Fault, Join, Restart
 
 _VERDICT_S = 10.0  # a verdict may rest on what happened this long ago
+_MAX_OFFER_ROUND_TRIP_S = 0.08
 
 
 class Accuracy(Check):
@@ -34,6 +35,9 @@ class Accuracy(Check):
         tombstone = sim_node.node.views.tombstone(event.member, self.world.read_clock(sim_node))
         if tombstone is not None and tombstone.state is None:  # never a member
             return
+        if event.status == "dead" and self._has_left_undisturbed(member):
+            self.report(observer, member, f"{text}, although it stopped gracefully")
+            return
         period = self.look_back(_VERDICT_S)
         suspicion = sim_node.settings.suspicion
         is_refused = any(cut.how == "refused" for cut in period.list_cuts(observer, member))
@@ -50,3 +54,23 @@ class Accuracy(Check):
             self.report(observer, member, f"{text} after a short outage")
         elif self.is_reached_by_neighbours(sim_node, member, period):
             self.report(observer, member, f"{text}, although most of its neighbours reach it")
+
+    def _has_left_undisturbed(self, member: int) -> bool:
+        """Return whether a member has stopped gracefully, and the only faults so far are such stops.
+
+        A long round trip of the member is an excuse, because it offers its leave record for only a second.
+        """
+        now = self.world.now
+        has_left = False
+        for fault in self.plan.find(Fault, 0, now):
+            match fault:
+                case Restart(how="leave") if fault.until_s > now:
+                    has_left |= member in fault.nodes
+                case Distance():
+                    if fault.round_trip_s > _MAX_OFFER_ROUND_TRIP_S and member in fault.nodes + fault.others:
+                        return False
+                case Join():
+                    pass
+                case _:
+                    return False
+        return has_left
