@@ -16,8 +16,8 @@ from gossip.client.subprocesses import GOSSIPD_SCRIPT, gossipd_command
 from gossip.lab.load.target import HOST, process_group
 
 # The latest release, with which the benchmarks and the compatibility tests compare this checkout.
-BASELINE_VERSION: Final = "0.17.0"
-BASELINE_COMMIT: Final = "c78527a9"
+BASELINE_VERSION: Final = "0.18.0"
+BASELINE_COMMIT: Final = "6f8c3809"
 _ARCHIVES: Final = GOSSIPD_SCRIPT.parent / "tests/compat/released"
 
 

@@ -1,6 +1,6 @@
 """What programs around gossipd rely on, as one finds it from outside: in help, answers and signatures.
 
-`released/promises.json` records what version 0.17.0 (commit c78527a9) offers. To record a release, copy this
+`released/promises.json` records what version 0.18.0 (commit 6f8c3809) offers. To record a release, copy this
 file into a checkout of that release and run `python -m tests.compat.promises > promises.json` there. Never
 record it from unreleased code.
 

@@ -12,10 +12,7 @@ from tests.support.processes import ROOT
 # What the previous release lacks, as `interface_names.py` prints it, and why gossipd needs it.
 # Empty this list when a new release becomes the baseline.
 ADDITIONS: dict[str, str] = {
-    "setting checks.NAME.sets_tags": "a replica is not a primary, but is healthy",
-    "setting checks.NAME.warn_exit": "only the user knows whether a program's status 1 is a warning",
     "setting services.NAME.single": "only the user knows that writes to a second host would be lost",
-    "shell history --since": "an incident has a time, and the last 20 entries may not reach back to it",
 }
 
 

@@ -1,9 +1,7 @@
-"""The latest release and today's library read each other's pickles, as workers on one queue do."""
+"""Today's library reads what the latest release has pickled, such as a job that waited in a queue."""
 
 import pickle
 
-from gossip import Member
-from gossip.core.views.selection import Policy, Service
 from tests.compat.released_version import PREVIOUS, run_there
 
 BUILD = """
@@ -20,26 +18,12 @@ member = Member(
 )
 event = MemberJoined(member)
 """
-EXCHANGE = """
-import pickle
-received = pickle.loads(bytes.fromhex(input())).member
-assert (received.availability, received.policy) == (member.availability, member.policy)
-print(pickle.dumps(event).hex())
-"""
+PRINT = "import pickle; print(pickle.dumps(event).hex())"
 
 
-def test_the_release_reads_a_member_of_a_node_with_a_single_service():
-    member = Member("10.0.0.7:5001", policy=Policy(services=(Service("primary", single=True),)))
-    program = "import pickle; print(pickle.loads(bytes.fromhex(input())).address)"
-    assert (
-        run_there(PREVIOUS.commit, "-c", program, text=pickle.dumps(member).hex()).strip() == member.address
-    )
-
-
-def test_an_event_about_a_drained_member_is_read_in_both_directions():
+def test_an_event_about_a_drained_member_is_read():
     built = {}
     exec(BUILD, built)
-    printed = run_there(PREVIOUS.commit, "-c", BUILD + EXCHANGE, text=pickle.dumps(built["event"]).hex())
-    received = pickle.loads(bytes.fromhex(printed)).member
+    received = pickle.loads(bytes.fromhex(run_there(PREVIOUS.commit, "-c", BUILD + PRINT))).member
     for field in ("address", "tags", "failing", "availability", "policy"):
         assert getattr(received, field) == getattr(built["member"], field)

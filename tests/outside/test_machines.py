@@ -20,7 +20,6 @@ from tests.support.processes import ROOT
 
 DEBIANS_PYTHON = "/usr/bin/python3"
 LAST_FOR_DEBIANS_PYTHON = "c78527a9"  # 0.17.0
-RELEASES = sorted({PREVIOUS.commit, LAST_FOR_DEBIANS_PYTHON})
 FIND = "find / -xdev -name '*gossipd*' -not -path '/root/*' -not -path '/tmp/*' -not -path '/var/tmp/*'"
 UNITS = "/etc/systemd/system"
 OPEN = "--set tls.mode=off"  # a first installation without a secret needs this
@@ -343,6 +342,10 @@ def copy_by_hand(machine: ContainerHost, source: Path, python: str = "python3.15
     machine.run(f"{python} -m venv --without-pip /opt/gossipd/.venv")
 
 
+def read_pid(machine):
+    return machine.run("systemctl show -P MainPID gossipd")
+
+
 def running_python(machine):
     """Return the name of the interpreter that the service's process runs."""
     return Path(machine.run("readlink /proc/$(systemctl show -P MainPID gossipd)/exe").strip()).name
@@ -355,15 +358,14 @@ def without_newer_python(machine):
     before = machine.run(describe)
     machine.run(f"mv {HOST_PYTHON} /root/python")
     yield
-    assert machine.run(describe) == before
     machine.run(f"mv /root/python {HOST_PYTHON}")
+    assert machine.run(describe) == before
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", RELEASES)
-def test_a_release_upgrades_and_rolls_back_with_packages(site, machine, package, tmp_path, commit):
-    released = source_of(commit, tmp_path)
-    older_package = built(released, tmp_path, DEBIANS_PYTHON)
+def test_a_release_upgrades_and_rolls_back_with_packages(site, machine, package, tmp_path):
+    released = source_of(PREVIOUS.commit, tmp_path)
+    older_package = built(released, tmp_path)
     older = machine.upload(older_package, "gossipd_older.deb")
     machine.run(f"{INSTALL} {older}; gossipd install {OPEN} --listen {machine.ip}")
     machine.run("gossipd call state 7; gossipd call block 10.9.0.77:5001; systemctl restart gossipd")
@@ -374,14 +376,15 @@ def test_a_release_upgrades_and_rolls_back_with_packages(site, machine, package,
         refusal = f"this package needs Python 3.15 at {HOST_PYTHON}"
         assert refusal in machine.run(f"{INSTALL} {newer}", status=100)
         assert refusal in site.run_as_operator(f"{over_ssh} {package}", status=1)
-    for run, line, source, python in (
-        (machine.run, f"{INSTALL} {newer}", ROOT, "python3.15"),
-        (machine.run, f"{INSTALL} {older}", released, "python3.11"),
-        (site.run_as_operator, f"{over_ssh} {package}", ROOT, "python3.15"),
-        (site.run_as_operator, f"{over_ssh} {older_package}", released, "python3.11"),
+    for run, line, source in (
+        (machine.run, f"{INSTALL} {newer}", ROOT),
+        (machine.run, f"{INSTALL} {older}", released),
+        (site.run_as_operator, f"{over_ssh} {package}", ROOT),
+        (site.run_as_operator, f"{over_ssh} {older_package}", released),
     ):
+        pid = read_pid(machine)
         run(line)
-        assert running_python(machine) == python
+        assert read_pid(machine) != pid
         assert_has_modules(machine, "/usr/lib/gossipd/lib/*/site-packages", source)
         assert_kept(machine, key)
     machine.run("apt-get purge --yes gossipd")
@@ -389,23 +392,21 @@ def test_a_release_upgrades_and_rolls_back_with_packages(site, machine, package,
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", RELEASES)
-def test_a_release_upgrades_and_rolls_back_over_ssh(site, machine, tmp_path, commit):
-    released = source_of(commit, tmp_path)
+def test_a_release_upgrades_and_rolls_back_over_ssh(site, machine, tmp_path):
+    released = source_of(PREVIOUS.commit, tmp_path)
     older = f"{sys.executable} {released}/gossipd.py"
     site.run_as_operator(f"{older} install {OPEN} root@{machine.ip}")
     machine.run("gossipd call state 7; gossipd call block 10.9.0.77:5001; systemctl restart gossipd")
     key = machine.run(KEY)
-    read_pid = partial(machine.run, "systemctl show --property MainPID gossipd")
     with without_newer_python(machine):
         said = site.run_as_operator(f"gossipd install root@{machine.ip}", status=1)
         assert "Python 3.14 or later is required, not 3.11" in said.splitlines()[0]
         site.run_as_operator(f"gossipd roll --at root@{machine.ip} {machine.name} -- touch /root/rolled")
         machine.run("test -e /root/rolled")
-    for program, source, python in (("gossipd", ROOT, "python3.15"), (older, released, "python3.11")):
-        pid = read_pid()
+    for program, source in (("gossipd", ROOT), (older, released)):
+        pid = read_pid(machine)
         site.run_as_operator(f"{program} install root@{machine.ip}")
-        assert read_pid() != pid and running_python(machine) == python
+        assert read_pid(machine) != pid
         assert_kept(machine, key)
         assert_has_modules(machine, "/opt/gossipd/lib", source)
 

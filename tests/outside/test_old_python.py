@@ -91,7 +91,7 @@ def test_pip_names_the_python_that_the_package_needs():
 
 
 @pytest.mark.parametrize("script", [bootstrap, job_runner])
-def test_the_scripts_for_hosts_load_on_one_that_has_not_been_upgraded(script):
+def test_the_scripts_for_hosts_load_on_debians_python(script):
     load = f"import runpy; runpy.run_path({script.__file__!r})"
     ended = run(ROOT, conda("python=3.11", "python3"), "-I", "-c", load)
     assert (ended.returncode, ended.stderr) == (0, "")

@@ -218,7 +218,7 @@ class ControlClient:
         With `on_partial`, the request is marked `live`, so the node streams its output and serves other
         requests meanwhile. Raise InvalidRequestError as `send` does.
         """
-        if request.get("do") == "run" and self.hello.get("takes_sudo_user") and "SUDO_USER" in os.environ:
+        if request.get("do") == "run" and "SUDO_USER" in os.environ:
             request["sudo_user"] = printable(os.environ["SUDO_USER"], 64)
         pending = PendingRequest(self, on_partial)
         request_id = next(self._ids)

@@ -64,8 +64,7 @@ class History:
         restored: Iterable[HistoryEntry] = (),
     ) -> None:
         self.revision = 0
-        # Apart from the log, which the web UI shows to anybody, and in which 0.17.0 accepts no new kind.
-        self.commands: list[HistoryEntry] = []
+        self.commands: list[HistoryEntry] = []  # apart from the log, which the web UI shows to anybody
         self._own = own
         self._get_record = get_record
         self._started_at = self._last_discovery_at = started_at

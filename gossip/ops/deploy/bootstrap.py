@@ -209,7 +209,7 @@ def forward_request(node: str, request: dict[str, Any]) -> dict[str, Any]:
             hello = json.loads(lines.readline())
             address = hello["node"]
             if node in ("", address):
-                if request.get("do") == "run" and hello.get("takes_sudo_user"):
+                if request.get("do") == "run":
                     request = {**request, "sudo_user": os.environ.get("SUDO_USER", "")}
                 print(json.dumps({"id": 1, **request}), file=lines, flush=True)
                 return {"leaves": is_shutting_down(), "socket": path, **json.loads(lines.readline())}

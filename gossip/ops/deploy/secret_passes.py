@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from gossip.common.config.secret_file import PASS_PREFIX, ROTATION_UNFINISHED_MARK, Secret, parse_secrets
+from gossip.common.config.secret_file import PASS_PREFIX, ROTATION_UNFINISHED_COMMENT, Secret, parse_secrets
 from gossip.core.text import printable
 from gossip.core.wire.address import split_host_port
 from gossip.core.wire.binding import UNBOUND, Binding
@@ -23,9 +23,6 @@ from gossip.ops.deploy.ssh import BootstrapSession
 from gossip.server.net.tls.certificates import TEXT_MAX, SecretName, parse_secret_name
 from gossip.server.net.tls.parsing import PARSE_ERRORS, is_issued_by, load_certificate, split_pass
 from gossip.server.net.tls.secret import derive_ca, identify_secret, issue_pass
-
-# A node of 0.17.0 drops the old CA too early unless its pass has exactly this line, with the outdated option.
-_UNFINISHED_PASS_COMMENT = f"{ROTATION_UNFINISHED_MARK}: `gossipd secret --replace` goes on with that.\n"
 
 
 class HostPass(NamedTuple):
@@ -86,7 +83,7 @@ def read_binding(text: str | None) -> Binding:
 def reissue_pass(old: HostPass, secrets: Sequence[Secret]) -> str:
     """Return a pass with the addresses and binding of `old`. Like a secret file, it accepts all `secrets`."""
     text = issue_pass(old.addresses, secrets, binding=old.binding)
-    return _UNFINISHED_PASS_COMMENT + text if len(secrets) > 1 else text
+    return ROTATION_UNFINISHED_COMMENT + text if len(secrets) > 1 else text
 
 
 def credential_for_local_host(given: str, installed: str | None, file: str) -> HostCredential:

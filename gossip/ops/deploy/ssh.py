@@ -54,7 +54,7 @@ _BECOME_ROOT: Final = f"""
     echo {_SUDO_MARKER}; exec sudo -S sh "$@"
 """
 # Finds `python3` or else the newest `python3.N`, which prints "$2" and then executes "$3" bytes of its input.
-# A host that has not been upgraded may lack Python 3.14. The scripts then run on 3.11, so that `roll` works.
+# A node's Python 3.14 may be where this search does not look. The scripts then run on 3.11, so `roll` works.
 # The manual puts Python into /usr/local/bin, which the sudo of some systems removes from the PATH.
 _START_SCRIPT: Final = """
     versioned=$(IFS=:; for d in $PATH; do for p in "$d"/python3.[1-9][0-9]; do

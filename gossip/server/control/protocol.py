@@ -126,7 +126,7 @@ class Hello(_ServerMessage, frozen=True, tag="hello"):
     launch: str = ""  # a digest of the command line, the working directory and the gossip port
     is_program: bool = False  # the library has started the node
     takes_reports: bool = True  # CONTROL.md lets a client wait for this before it sends a `FollowReport`
-    takes_sudo_user: bool = True  # a node of 0.17.0 rejects a `RunRequest` with that field
+    takes_sudo_user: bool = True  # likewise for `sudo_user`; the clients of 0.18.0 omit it otherwise
 
 
 class ResultMessage(_ServerMessage, frozen=True, tag="outcome"):

@@ -65,21 +65,17 @@ def test_the_nodes_own_shell_and_input_are_audited(node: RunningDaemon, tmp_path
     assert found == [("drain", "stdin", ME), ("undrain", "shell", ME), ("quit", "shell", ME)]
 
 
-@pytest.mark.parametrize("is_understood", [True, False])
-def test_the_user_behind_sudo_is_sent_to_a_node_that_takes_it(
-    is_understood: bool, node: RunningDaemon, serve: ControlFactory, monkeypatch: pytest.MonkeyPatch
+def test_the_user_behind_sudo_is_sent_to_the_node(
+    node: RunningDaemon, serve: ControlFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SUDO_USER", "alice")
     shell = serve(node.daemon).connect_shell()
-    if not is_understood:
-        del shell._client.hello["takes_sudo_user"]
     assert shell.run("drain new disk").ok
-    claim = "alice" if is_understood else None
-    assert [(each.user, each.sudo_user) for each in node.log.of_type(UserCommand)] == [(ME, claim)]
+    assert [(each.user, each.sudo_user) for each in node.log.of_type(UserCommand)] == [(ME, "alice")]
     (row,) = read_history(node)
-    assert (row["user"], row["sudo_user"]) == (ME, claim)
-    note = " (SUDO_USER=alice)" if is_understood else ""
-    assert shell.run("history web-1").lines[-1].endswith(f"ran a command for {ME}{note}: drain new disk")
+    assert (row["user"], row["sudo_user"]) == (ME, "alice")
+    last_line = shell.run("history web-1").lines[-1]
+    assert last_line.endswith(f"ran a command for {ME} (SUDO_USER=alice): drain new disk")
 
 
 def test_a_refusal_names_the_kernels_user_whatever_the_client_claims(
@@ -147,7 +143,7 @@ def test_commands_survive_a_restart_apart_from_the_public_history(start: StartDa
     LocalShell(first.daemon).run("drain")
     snapshot: Snapshot = first.daemon._snapshot()
     first.shut_down()
-    assert "command" not in [each.kind for each in snapshot.history]  # 0.17.0 could not read that
+    assert "command" not in [each.kind for each in snapshot.history]  # the web UI shows those to anybody
     assert not [each for each in watched if isinstance(each, UserCommand)]
     assert [row["user"] for row in read_history(start(address, data_dir=str(tmp_path)))] == [ME]
 
