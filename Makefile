@@ -12,8 +12,7 @@
 # make lint   run ruff's checks, and check the formatting and the length of functions
 # make types  run mypy
 # make coverage  the lines and branches that `make test` and `make test-slow` miss (long; ARGS=tests/unit limits it)
-# make sim    simulate 200 random clusters with random faults, liars and settings (a minute; ARGS="--seeds 20")
-# make search  search for accepted lies, false deaths and slow recovery in random clusters, until Ctrl-C (ARGS="--seeds 20" or "--help")
+# make search  search for accepted lies, false deaths and slow recovery in random clusters, until Ctrl-C (ARGS="--seeds 20", "--clusters" or "--help")
 # make model  check the Spin model of the security guarantees, and replay its runs against the core (needs spin and a C compiler)
 # make fuzz   coverage-guided fuzzing of the parsers (five minutes)
 # make mutate  mutation tests of the code that decides what to trust and who is dead (long; ARGS=gossip/server/net/tls limits it)
@@ -27,7 +26,6 @@
 # make race   compare gossipd with kinship and Serf: real processes, default settings (an hour; ARGS="--nodes 20 --start 0" or "--only-mass-start")
 # make deb    build a Debian package in dist/ for this host's release, architecture and Python (DEB_PYTHON=/path/to/python chooses another)
 # make outside  test against real systemd, ssh, alert receivers, collectors and web servers (as root; ARGS="-m 'not long'" omits the slowest)
-# make hosts-install  install a cluster on twelve empty hosts over ssh (as root, some minutes; downloads Debian once)
 # make outages  run each outage twenty times and report the alerts (half an hour; ARGS="--times 3 --only rack")
 # make hosts  inject network faults and a CPU shortage among test hosts (80 minutes; ARGS="--hosts 12 --only partition")
 # make clean  delete the virtual environments, caches and results
@@ -44,7 +42,7 @@ DEB := .venv-deb
 DEB_PYTHON ?= $(shell PYTHON= PATH=/usr/bin:/bin:/usr/local/bin sh tools/find_python.sh)
 PIP := python -m pip install --quiet --disable-pip-version-check
 
-.PHONY: short-help help install run lesson bytecode test test-slow test-quick test-portable coverage lint types check sim search model fuzz mutate soak bench docs manifest scorecard figures churn race hosts hosts-install outages outside deb clean
+.PHONY: short-help help install run lesson bytecode test test-slow test-quick test-portable coverage lint types check search model fuzz mutate soak bench docs manifest scorecard figures churn race hosts outages outside deb clean
 
 short-help:
 	@sed -n '/^# make install/,/^#$$/s/^# //p' Makefile
@@ -111,9 +109,6 @@ types: $(VENV)/.installed-dev
 
 check: lint types test test-slow
 
-sim: $(VENV)/.installed
-	@$(BIN)/python -m tools.search --clusters --seeds 200 $(ARGS)
-
 search: $(VENV)/.installed
 	@$(BIN)/python -m tools.search $(ARGS)
 
@@ -159,9 +154,6 @@ outages: $(VENV)/.installed-dev
 
 outside: $(VENV)/.installed-dev
 	@PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest --no-header -v --durations=10 $(call unless_named,tests/outside) $(ARGS)
-
-hosts-install: $(VENV)/.installed-dev
-	@$(BIN)/python -m tests.support.deploy.install_scenario $(ARGS)
 
 # Timestamps do not show that an environment is broken. Declaring its first targets phony rebuilds them, and all that
 # depends on them. Only a CHOSEN_PYTHON is compared: `make test` keeps what `make install PYTHON=...` chose.

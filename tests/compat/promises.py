@@ -228,6 +228,12 @@ def make_targets() -> Offer:
     return dict.fromkeys(re.findall(r"^([a-z][\w-]*):", (ROOT / "Makefile").read_text(), re.MULTILINE), "")
 
 
+def documented_make_targets() -> Offer:
+    """Return the targets that the user pages name. Only these are recorded; the developers' may change."""
+    text = "".join(page.read_text() for page in (ROOT / "README.md", *ROOT.glob("docs/*.md")))
+    return {name: "" for name in make_targets() if re.search(rf"\bmake {name}(?![\w-])", text)}
+
+
 def _type(value: object) -> str:
     return {str: "string", bool: "boolean", dict: "object", list: "array"}.get(type(value), "number")
 
@@ -535,4 +541,4 @@ def as_text(offer: Offer) -> str:
 
 
 if __name__ == "__main__":
-    sys.stdout.write(as_text(offered()))
+    sys.stdout.write(as_text(offered() | {"make": documented_make_targets()}))
