@@ -2,9 +2,11 @@
 
 import json
 from collections.abc import Callable, Iterable
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+from gossip.common.control.client import open_client
 from tests.support import launch
 from tests.support.polling import wait_until
 from tests.support.processes import GOSSIPD, HOST, Node, Spawn, environment, free_ports, settings
@@ -28,6 +30,11 @@ class DeployedNode(Node):
 
     def ask_json(self, command: str) -> Any:
         return json.loads(next(line for line in self.ask(f"{command} --json") if line[:1] in "[{"))
+
+    def has_complete_list(self) -> bool:
+        """Return whether the control socket accepts the commands that address all members."""
+        with closing(open_client(self.address)) as client:
+            return client.request(do="look")["incomplete"] is None
 
     def read_states(self) -> dict[str, int]:
         """Return the state of each member, including this node, by address."""
