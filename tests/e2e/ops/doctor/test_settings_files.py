@@ -7,6 +7,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from gossip.common.config import urls
 from gossip.common.control.client import ControlClient
 from gossip.common.control.sockets import connect
 from gossip.common.util.disk import HUNG_S
@@ -195,14 +196,19 @@ def test_the_files_are_judged_with_the_variables_of_a_restart(spawn, tmp_path, m
     assert judge("NEW_RACK", None) == ["note"]
 
 
-@pytest.mark.parametrize(("command", "errors"), [("true", 0), ("cut -d ; -f 1", 1)])
 def test_the_files_of_a_node_that_awaits_its_upgrade_are_judged_by_the_new_version(
-    spawn, tmp_path, monkeypatch, command, errors
+    spawn, tmp_path, monkeypatch
 ):
+    def refuse(*arguments):
+        raise ValueError("expected what a stricter version accepts")
+
     file = tmp_path / "node.toml"
-    file.write_text(f'control.socket = "{tmp_path}/s"\ntags.rack = "${{RACK}}"\nchecks.a = "exec:{command}"')
+    file.write_text(f'control.socket = "{tmp_path}/s"\ntags.rack = "${{RACK}}"\nchecks.a = "exec:true"')
     with monkeypatch.context() as patch:
         patch.setenv("RACK", "a")
         spawn(PREVIOUS, free_ports(1)[0], "--config", str(file)).wait_event("control_opened")
     with closing(ControlClient(connect(tmp_path / "s"))) as node:
-        assert len(settings_files.request_verdict(node, "older").errors) == errors
+        assert not settings_files.request_verdict(node, "older").errors
+        monkeypatch.setattr(urls, "parse_command_line", refuse)
+        (error,) = settings_files.request_verdict(node, "older").errors
+        assert "checks.a" in error and "a stricter version" in error
