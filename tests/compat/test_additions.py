@@ -13,6 +13,10 @@ from tests.support.processes import ROOT
 # Empty this list when a new release becomes the baseline.
 ADDITIONS: dict[str, str] = {
     "setting services.NAME.single": "only the user knows that writes to a second host would be lost",
+    **dict.fromkeys(
+        (f"shell {name} --on" for name in ("status", "checks", "history", "explain", "members", "services")),
+        "during an incident, the facts are on another host",
+    ),
 }
 
 
