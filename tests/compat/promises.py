@@ -1,6 +1,6 @@
 """What programs around gossipd rely on, as one finds it from outside: in help, answers and signatures.
 
-`released/promises.json` records what version 0.17.0 (commit c78527a9) offers. To record a release, copy this
+`released/promises.json` records what version 0.18.0 (commit 6f8c3809) offers. To record a release, copy this
 file into a checkout of that release and run `python -m tests.compat.promises > promises.json` there. Never
 record it from unreleased code.
 
@@ -226,6 +226,12 @@ def files() -> Offer:
 def make_targets() -> Offer:
     """Return what `make` can make."""
     return dict.fromkeys(re.findall(r"^([a-z][\w-]*):", (ROOT / "Makefile").read_text(), re.MULTILINE), "")
+
+
+def documented_make_targets() -> Offer:
+    """Return the targets that the user pages name. Only these are recorded; the developers' may change."""
+    text = "".join(page.read_text() for page in (ROOT / "README.md", *ROOT.glob("docs/*.md")))
+    return {name: "" for name in make_targets() if re.search(rf"\bmake {name}(?![\w-])", text)}
 
 
 def _type(value: object) -> str:
@@ -535,4 +541,4 @@ def as_text(offer: Offer) -> str:
 
 
 if __name__ == "__main__":
-    sys.stdout.write(as_text(offered()))
+    sys.stdout.write(as_text(offered() | {"make": documented_make_targets()}))
