@@ -68,6 +68,10 @@ class Service(NamedTuple):
     certified: bool = False
     single: bool = False
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickle without `single`, which 0.18.0 would refuse. No selection reads an unpickled policy."""
+        return Service, (self.name, self.tags, self.port_tags, self.fail_open, self.certified)
+
     def __str__(self) -> str:
         query = Query(self.tags, (" or ".join(self.port_tags),) if self.port_tags else ())
         return f"certified {query}" if self.certified else str(query)
