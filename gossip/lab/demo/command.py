@@ -4,8 +4,8 @@ Each node listens on its own port and joins the first node, which has the shell 
 nodes pose as named hosts in racks, which the user can kill or partition, and the first node sends alerts.
 Each host runs and checks a `DemoApplication`. The web servers among them form the service `shop`.
 
-With `--liars`, the nodes have no names and the last ones attack. `LieMonitor` then reports above the prompt
-how much of the honest nodes' state is true, and which liars were caught.
+With `--liars`, the nodes have no names or racks, and the last ones attack. `LieMonitor` then reports above
+the prompt how much of the honest nodes' state is true, and which liars were caught.
 """
 
 from collections.abc import Callable, Sequence
@@ -107,7 +107,7 @@ class _Demo:
         node_settings = _build_node_settings(with_values(given, self._free_ports), self._nodes)
         if not self._liars:
             node_settings = _assign_names_and_tags(node_settings)
-        return _add_shop(node_settings, self._applications)
+        return _add_shop(_assign_alert_receiver(node_settings), self._applications)
 
     def _reread_node_settings(self, index: int) -> Settings:
         return self._derive_node_settings(self._reread())[index]
@@ -227,14 +227,20 @@ def _build_node_settings(settings: Settings, nodes: int) -> list[Settings]:
 
 
 def _assign_names_and_tags(node_settings: Sequence[Settings]) -> list[Settings]:
-    """Give each node a default name, role and rack, and let only the first node send alerts."""
+    """Give each node a default name, role and rack."""
     of_role = {role: count(1) for role, _ in _ROLES_AND_RACKS}
     named: list[Settings] = []
     for own, (role, rack) in zip(node_settings, cycle(_ROLES_AND_RACKS), strict=False):
         node = replace(own.node, name=own.node.name or f"{role}-{next(of_role[role])}")
-        notify = replace(own.notify, urls=() if named else own.notify.urls or (_ALERT_RECEIVER,))
-        named.append(replace(own, node=node, notify=notify, tags={"role": role, "rack": rack, **own.tags}))
+        named.append(replace(own, node=node, tags={"role": role, "rack": rack, **own.tags}))
     return named
+
+
+def _assign_alert_receiver(node_settings: Sequence[Settings]) -> list[Settings]:
+    """Let the first node send alerts, and no other."""
+    first, *others = node_settings
+    sender = with_values(first, [("notify.urls", first.notify.urls or (_ALERT_RECEIVER,))])
+    return [sender, *(with_values(own, [("notify.urls", ())]) for own in others)]
 
 
 def _add_shop(node_settings: Sequence[Settings], applications: Sequence[DemoApplication]) -> list[Settings]:

@@ -4,6 +4,7 @@ import { byId, formatClock, linkToPage, makeElement, setText, token } from "./fo
 
 const POLL_MS = 1000;
 const BUTTONS_MAX = 12; // per row; the shell can reach the other nodes
+const WIDE_BUTTONS_MAX = 4; // more do not fit on one line with the word that undoes the fault
 
 const ROWS = [
   { title: "Kill", undo: "revive", things: "nodes", isOn: ({ runs }) => !runs, act: ({ name, runs }) => [runs ? "kill" : "revive", { node: name }] },
@@ -15,6 +16,7 @@ let stage = null;
 let refusedIn = ""; // the result of `describeFaults` when an action last failed
 const buttons = new Map(); // by row and name
 
+const isCompact = () => stage.nodes.length > WIDE_BUTTONS_MAX;
 const describeFaults = () => JSON.stringify([stage.nodes, stage.parts]);
 
 function showRefusal(text) {
@@ -49,8 +51,8 @@ function show() {
       const button = buttonOf(row, thing);
       const isOn = row.isOn(thing);
       const { name } = thing;
-      setText(button, isOn ? `${row.undo} ${name}` : name);
-      button.setAttribute("aria-label", `${isOn ? row.undo : row.title} ${name}`);
+      setText(button, isOn && !isCompact() ? `${row.undo} ${name}` : name);
+      button.ariaLabel = button.title = `${isOn ? row.undo : row.title} ${name}`;
       button.classList.toggle("done", isOn);
       button.disabled = row.undo === "repair" && !thing.runs;
       return button;
@@ -88,6 +90,7 @@ function build() {
   byId("place").after(makeElement("section", { id: "demo", "aria-label": "Break something" },
     makeElement("div", {}, makeElement("h2", {}, "Break something ", makeElement("small", {}, "peers detect a lost host in about 6 seconds")), acts,
       makeElement("nav", {}, ...links.map(([to, text]) => makeElement("a", { href: to }, text))), makeElement("p", { id: "trouble", role: "alert" })), chat));
+  byId("demo").classList.toggle("compact", isCompact());
   ring.remove();
 }
 
