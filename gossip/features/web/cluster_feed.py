@@ -53,6 +53,7 @@ class HostRow(msgspec.Struct, frozen=True):
         since: When `health` last changed, in Unix seconds by this node's clock.
         certified: What its certificate binds, as in `MemberView.certified_fields`.
         health_words: Its states and failing checks, for the filter.
+        services: The named services that have an instance on it, for the filter.
     """
 
     address: str
@@ -69,6 +70,7 @@ class HostRow(msgspec.Struct, frozen=True):
     note: str = ""
     certified: Sequence[str] = ()
     health_words: Sequence[str] = ()
+    services: Sequence[str] = ()
 
 
 class ServiceRow(msgspec.Struct, frozen=True):
@@ -150,6 +152,11 @@ class ClusterFeed:
                 yield self._encode_event({})
             gevent.sleep(_POLL_S - time.monotonic() % _POLL_S)  # all browsers together, to share a refresh
 
+    def read_conditions(self) -> dict[str, str]:
+        """Return the condition in each row of the table, as a key of `format_label_key`. May yield."""
+        self._refresh()
+        return {key: member_text.format_label_key(row.health) for key, row in self._hosts.items()}
+
     def _describe_node(self) -> dict[str, object]:
         """Return the fields of the first event, which cannot change while the node runs."""
         cluster = self._node.config.current.node.cluster
@@ -186,6 +193,7 @@ def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[s
     in_outage = outage.infer_conditions(now.outages)
     hosts = dict[str, HostRow]()
     policy = node.status().policy
+    instances = {report.name: {each.member for each in report.instances} for report in now.services}
     for view in in_slices(_list_hosts(now)):
         condition = in_outage.get(view.host_id) or member_text.describe_condition(view)
         key = str(view.host_id)
@@ -206,6 +214,7 @@ def build_host_rows(node: RunningNode, now: ClusterState, wall: float) -> dict[s
             note=condition.note,
             certified=view.certified_fields,
             health_words=sorted(find_health_words(view)),
+            services=[name for name, members in instances.items() if key in members],
         )
     return hosts
 

@@ -15,16 +15,17 @@ import msgspec
 from gevent.event import Event as Flag
 from msgspec.structs import replace
 
-from gossip.common.presentation.member_text import describe_condition, format_label_key
 from gossip.common.presentation.timeline import build_timeline
 from gossip.common.util.slices import in_slices
 from gossip.core.events import Event
 from gossip.core.views.models import ConvergenceView, filter_former_members
+from gossip.features.web.cluster_feed import ClusterFeed
 from gossip.server.api import RunningNode
 from gossip.server.log.logger import EventLog, NodeLog, format_timestamp
 
 _BATCH_S = 0.05
 _CONVERGENCE_POLL_S = 0.25  # how often to check how far a change has spread
+_CONDITIONS_POLL_S = 1.0  # as often as the cluster page, because a refresh reads every host
 _HEARTBEAT_S = 5.0  # on an idle stream; the browser detects a frozen node, and the node a closed browser
 _QUEUED_LINES_MAX = 5000  # per browser
 _HISTORY_LINES_MAX = 40
@@ -58,13 +59,21 @@ class Viewer:
 
 
 class EventFeed:
-    """Broadcast the events of `nodes` to all browsers. `props` returns the state of a demo's controls."""
+    """Broadcast the events of `nodes` to all browsers.
+
+    `hosts` feeds the first node's cluster page, and decides the condition of each host for the ring too.
+    `props` returns the state of a demo's controls.
+    """
 
     def __init__(
-        self, nodes: Sequence[RunningNode], props: Callable[[], Mapping[str, Any]] | None = None
+        self,
+        nodes: Sequence[RunningNode],
+        hosts: ClusterFeed,
+        props: Callable[[], Mapping[str, Any]] | None = None,
     ) -> None:
         self._nodes = {str(node.address): node for node in nodes}
         self._first = nodes[0]
+        self._hosts = hosts
         self._props = props
         self._viewers: set[Viewer] = set()
         self._unsubscribers: list[Callable[[], None]] = []
@@ -115,14 +124,16 @@ class EventFeed:
             yield b"retry: 1000\n\n"
             last_spread: ConvergenceView | None = None
             last_conditions: Mapping[str, str] = {}
-            sent_at = time.monotonic()
+            sent_at = polled_at = time.monotonic()
             while True:
                 if viewer.is_behind:
-                    last_conditions = self._read_conditions()
+                    last_conditions = self._hosts.read_conditions()
                     yield from self._catch_up(viewer, last_conditions)
-                if (conditions := self._read_conditions()) != last_conditions:
-                    viewer.put(_encode_line("conditions", self._first, {"members": conditions}))
-                    last_conditions = conditions
+                if time.monotonic() >= polled_at + _CONDITIONS_POLL_S:
+                    polled_at = time.monotonic()
+                    if (conditions := self._hosts.read_conditions()) != last_conditions:
+                        viewer.put(_encode_line("conditions", self._first, {"members": conditions}))
+                        last_conditions = conditions
                 # With several nodes, the browser computes the spread from their logs.
                 spread = self._first.convergence() if len(self._nodes) == 1 else None
                 if spread is not None:
@@ -133,11 +144,11 @@ class EventFeed:
                     viewer.put(_encode_line("spread", self._first, fields))
                     last_spread = spread
                 is_spreading = spread is not None and spread.took_s is None
-                if viewer.has_lines.wait(_CONVERGENCE_POLL_S if is_spreading else _HEARTBEAT_S):
+                if viewer.has_lines.wait(_CONVERGENCE_POLL_S if is_spreading else _CONDITIONS_POLL_S):
                     gevent.sleep(_BATCH_S)
                     if viewer.is_behind:
                         continue
-                elif is_spreading and time.monotonic() < sent_at + _HEARTBEAT_S:
+                elif time.monotonic() < sent_at + _HEARTBEAT_S:
                     continue
                 sent_at = time.monotonic()
                 yield viewer.take()
@@ -146,21 +157,6 @@ class EventFeed:
             if not self._viewers:
                 for unsubscribe in self._unsubscribers:
                     unsubscribe()
-
-    def _read_conditions(self) -> Mapping[str, str]:
-        """Return what the Hosts page finds wrong with each member or banned node, by address. May yield."""
-        directory = self._first.directory
-        return directory.remember(
-            "conditions",
-            directory.revision,
-            lambda: {
-                view.address: word
-                for view in in_slices(directory.list_everyone())
-                if view.tombstone_status in (None, "misbehaving")
-                and (word := format_label_key(describe_condition(view).label)) != "healthy"
-            },
-            lambda conditions: sum(map(len, conditions)),
-        )
 
     def _catch_up(self, viewer: Viewer, conditions: Mapping[str, str]) -> Iterator[bytes]:
         """Yield the history, a snapshot of each node, and the lines logged while the snapshots were taken."""

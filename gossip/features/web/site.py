@@ -64,7 +64,7 @@ class WebSite:
     def __init__(self, nodes: Sequence[RunningNode], invitation: str = "") -> None:
         self._nodes = {str(node.address): node for node in nodes}
         self._cluster_feed = ClusterFeed(nodes[0], invitation)
-        self._feed = EventFeed(nodes)
+        self._feed = EventFeed(nodes, self._cluster_feed)
         self._read_lock = Semaphore(1)  # one raw table at a time, across all browsers
         self._poll_lock = Semaphore(1)
         self._polled_at = 0.0

@@ -41,7 +41,7 @@ class DemoSite(WebSite):
         super().__init__(nodes, invitation)
         self._controls = stage
         self._token = token
-        self._feed = EventFeed(nodes, stage.props)
+        self._feed = EventFeed(nodes, self._cluster_feed, stage.props)
         stage.show = self._feed.publish_change
 
     def _resource_name(self, environ: Environ) -> str:

@@ -62,6 +62,7 @@ const WITNESSED = ["dead", "back", "joined", "restarted"]; // kinds of history l
 const confirmations = new Map(); // line number → how many peers agree
 let pollTimer = null;
 let polledKey = "";
+let pollAbort = null; // ends the wait for a node that has stopped responding
 
 const confirmationsOf = ({ number }) => confirmations.get(number) ?? 0;
 
@@ -78,7 +79,8 @@ async function pollPeers() {
   setText(byId("differences"), "Querying the members …");
   byId("ask").disabled = true;
   const before = new Map(latest);
-  const response = await fetch("page/disagree").catch(() => null);
+  pollAbort = new AbortController();
+  const response = await fetch("page/disagree", { signal: pollAbort.signal }).catch(() => null);
   byId("ask").disabled = false;
   if (!response?.ok) return setText(byId("differences"), "The node is not responding.");
   const answer = await response.json();
@@ -150,6 +152,7 @@ function show() {
   view.isStale = feed.isStale; // a stale page must never claim that all hosts are healthy
   document.body.classList.toggle("lost", view.isStale);
   if (view.isStale) {
+    pollAbort?.abort();
     const lastAt = `${formatClock(lastMessageAt)} UTC`;
     setText(byId("stale"), `Out of date: ${me.name} has not responded since ${lastAt}.`);
     const before = `${me.name}, which serves this page, is not responding. Last status, at ${lastAt}: “${seen.headline}”`;
@@ -218,7 +221,8 @@ function parseHash(hash) {
   }
 }
 
-const splitTerms = (text) => text.toLowerCase().split(/\s+/).filter(Boolean);
+/** Split the filter into words. `rack = b` is one word, but `rack= b` is two: the hosts without a rack, and a name. */
+const splitTerms = (text) => text.toLowerCase().replace(/\s+(!=|==?)\s*/g, "$1").split(/\s+/).filter(Boolean);
 const updateRingLinks = () => document.querySelectorAll("a[href*='?ring']").forEach((link) => (link.search = linkToPage("ring")));
 
 function followUrl() {

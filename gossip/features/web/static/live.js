@@ -2,7 +2,7 @@
 // page with an embedded log, which a ReplayPlayer plays instead.
 import { sendAction } from "./demo_action.js";
 import { Feed } from "./feed.js";
-import { formatClock, linkToPage, token } from "./format.js";
+import { formatClock, joinWithAnd, linkToPage, token } from "./format.js";
 import { drawGrid, pairAt } from "./grid.js";
 import { Timeline, describeEntry } from "./timeline.js";
 import { LivePlayer } from "./live_player.js";
@@ -19,7 +19,7 @@ const TEXT_WIDTH = 240; // pixels needed by the text in the centre of the ring
 const GRID_HINT = "Each row is one node’s view. A red name marks a member whose state has been forged.";
 const PACES = [0.2, 0.5, 1, 3, 10];
 const STATUS = {
-  ok: "alive",
+  ok: "healthy",
   unhealthy: "unhealthy",
   starting: "starting",
   drained: "drained",
@@ -30,12 +30,17 @@ const STATUS = {
   accused: "misbehaving (sent false information), but not lying now",
   misbehaving: "blacklisted for misbehaving",
   dead: "dead",
+  missing: "missing (known only from a snapshot)",
   left: "has left",
+  absent: "absent (has left, and is overdue)",
   unreachable: "unreachable from this node, but reachable by peers",
   blocked: "blocked",
   invented: "invented by a liar",
-  unknown: "not yet known",
+  unknown: "not listed",
 };
+/** The statuses of a belief, as the end of the sentence "web-1 considers it …". */
+const BELIEF = { ok: "alive", suspect: "suspect", dead: "dead", left: "to have left", unreachable: "unreachable", misbehaving: "a liar", blocked: "blocked" };
+const BELIEVERS_MAX = 3; // with more, the sentence counts them
 
 const $ = (id) => document.getElementById(id);
 const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
@@ -123,30 +128,27 @@ const formatNumber = (number) => number.toLocaleString("en");
 const count = (number, one, many) => `${formatNumber(number)} ${number === 1 ? one : many}`;
 const time = (seconds) => (seconds < 1 ? `${Math.max(1, Math.round(seconds * 1000))} ms` : `${seconds.toFixed(1)} s`);
 
-/** A live page calls a node a liar only while the Hosts page finds no fault with it. */
-const unnoticed = () => (state.conditions ? "undetected " : "");
+/** Return whether no node has caught a liar. The viewpoint never catches itself, so its own lie proves nothing. */
+const isUndetected = (liar) => liar !== state.viewpoint && !liar.bannedBy.size;
 
 /** Render the heading, the summary and the tab's title. Return the number of members. */
 function renderSummary() {
-  const statuses = {};
-  for (const node of state.nodes.values()) {
-    const { status } = state.appearance(node);
-    statuses[status] = (statuses[status] ?? 0) + 1;
-  }
+  const byStatus = Object.groupBy(state.nodes.values(), (node) => state.appearance(node).status);
+  const statuses = Object.fromEntries(Object.entries(byStatus).map(([status, nodes]) => [status, nodes.length]));
   const here = MEMBER_STATUSES.reduce((sum, status) => sum + (statuses[status] ?? 0), 0);
   const parts = [count(here, "member", "members")];
   for (const health of ["unhealthy", "flapping", "starting", "drained"]) if (statuses[health]) parts.push(`${statuses[health]} ${health}`);
   if (statuses.suspect) parts.push(`${statuses.suspect} suspected`);
-  if (statuses.dead) parts.push(`${statuses.dead} dead`);
-  if (statuses.left) parts.push(`${statuses.left} left`);
-  if (statuses.unreachable) parts.push(`${statuses.unreachable} unreachable`);
-  if (statuses.liar) parts.push(count(statuses.liar, `${unnoticed()}liar`, `${unnoticed()}liars`));
+  for (const loss of ["dead", "missing", "left", "absent", "unreachable", "blocked"]) if (statuses[loss]) parts.push(`${statuses[loss]} ${loss}`);
+  const undetected = state.conditions && byStatus.liar?.every(isUndetected) ? "undetected " : "";
+  if (statuses.liar) parts.push(count(statuses.liar, `${undetected}liar`, `${undetected}liars`));
   const misbehaving = (statuses.distrusted ?? 0) + (statuses.accused ?? 0);
   if (misbehaving) parts.push(`${misbehaving} misbehaving`);
   if (statuses.misbehaving) parts.push(`${statuses.misbehaving} blacklisted`);
   if (statuses.invented) parts.push(`${formatNumber(statuses.invented)} invented`);
   if (state.trust === "hearsay") parts.push("trusting hearsay");
   $("summary").textContent = markIfStale(parts.join(" · "));
+  $("viewpoint").textContent = state.logCount > 1 ? `as seen from ${state.label(state.viewpoint)}` : "";
   if (state.observer) $("title").textContent = state.logCount > 1 ? `gossipd ${log ? "replay" : "demo"}` : visible(state.observer.name) || state.observer.address;
   document.title = `${$("title").textContent}: ${isStale ? "No updates" : parts[0]}`;
   return here;
@@ -222,6 +224,26 @@ function observerFor(node) {
   return others.find((one) => one !== node) ?? state.observer;
 }
 
+/** Return what only the member's own log shows, as the end of the sentence about its `status`. */
+function describeTruth(node, status) {
+  if (!node.runs) return MEMBER_STATUSES.includes(status) || status === "misbehaving" ? ", but not running" : "";
+  if (status === "liar") return node === state.viewpoint ? "" : `, but not detected by ${state.label(state.viewpoint)}`;
+  if (node.strategy) return ", and still lying";
+  if (status === "misbehaving" && node.hasLog) return ", but honest now";
+  return status === "dead" && node.hasLog && !log ? ", but still running" : "";
+}
+
+/** Return a sentence for each belief about a member's status that differs from the viewpoint's, naming who holds it. */
+function describeDissent(node) {
+  const statusAt = (believer) => believer.beliefs.get(node.address)?.status;
+  const shown = statusAt(state.viewpoint) ?? "ok";
+  const dissenters = state.nodes.values().filter((one) => one.runs && statusAt(one) in BELIEF && statusAt(one) !== shown);
+  return [...Map.groupBy(dissenters, statusAt)].map(([status, believers]) => {
+    const who = believers.length > BELIEVERS_MAX ? `${believers.length} other nodes` : joinWithAnd(believers.map((one) => state.label(one)));
+    return `${who} ${believers.length > 1 ? "consider" : "considers"} it ${BELIEF[status]}.`;
+  });
+}
+
 function renderMember() {
   $("member").hidden = !chosen;
   if (!chosen) {
@@ -230,19 +252,17 @@ function renderMember() {
   }
   const { state: digit, status } = state.appearance(chosen);
   const isHere = MEMBER_STATUSES.includes(status);
-  let sentence = isHere && digit !== null ? `In state ${digit}, ${STATUS[status]}` : STATUS[status];
-  if (status === "liar") sentence += state.conditions ? `, but not detected by ${state.label(state.observer)}` : "";
-  else if (chosen.strategy && chosen.runs) sentence += ", and still lying";
-  else if (status === "misbehaving" && chosen.hasLog) sentence += ", but honest now";
+  const sentence = (isHere && digit !== null ? `In state ${digit}, ` : "") + STATUS[status] + describeTruth(chosen, status);
   $("member-name").textContent = chosen.name ? `${visible(chosen.name)} ${chosen.address}` : chosen.address;
   $("member-status").textContent = markIfStale(sentence[0].toUpperCase() + sentence.slice(1));
+  $("member-others").textContent = describeDissent(chosen).join(" ");
   $("chosen-text").textContent = `${visible(chosen.name) || chosen.address}: ${sentence}`;
   $("member-tags").replaceChildren(...Object.entries(chosen.tags).map(([tag, value]) => element("span", `${tag}=${value}`)));
   $("read").hidden = Boolean(log);
   if (log) {
     $("story-title").textContent = "Member history";
     const items = timeline.items.filter(({ about }) => about === chosen.address);
-    $("story").replaceChildren(...items.map((item) => element("li", describeEntry(item, state))));
+    $("story").replaceChildren(...items.map((item) => element("li", "", element("time", utc(item.at)), ` ${describeEntry(item, state)}`)));
   } else {
     showMemberReport();
   }
@@ -298,8 +318,11 @@ async function readTable() {
 
 // Demo controls.
 
+/** Send an action, and return whether it was accepted. */
 async function act(name, parameters) {
-  if (await sendAction(name, parameters, showProblem)) setTimeout(() => showProblem(""), 5000);
+  const refusal = await sendAction(name, parameters, showProblem);
+  if (refusal) setTimeout(() => showProblem(""), 5000);
+  return !refusal;
 }
 
 function renderControls() {
@@ -340,9 +363,13 @@ for (let digit = 0; digit < 10; digit++) {
 }
 const ignoreDoubleClick = (toggle) => ({ detail: clicks }) => void (clicks < 2 && toggle());
 $("life").onclick = ignoreDoubleClick(() => act(chosen.runs ? "kill" : "revive", { node: chosen.address }));
-$("attack").onchange = () => act("lie", { node: chosen.address, strategy: $("attack").value });
+$("attack").onchange = async ({ target }) => {
+  if (!(await act("lie", { node: chosen.address, strategy: target.value }))) target.value = chosen?.strategy ?? "";
+};
 $("cut").onclick = ignoreDoubleClick(() => act("cut", { on: state.partitioned.size ? "no" : "yes" }));
-$("pace").onchange = () => act("pace", { interval_s: $("pace").value });
+$("pace").onchange = async ({ target }) => {
+  if (!(await act("pace", { interval_s: target.value }))) target.value = state.stage.interval_s;
+};
 $("slow").onchange = () => (player.isSlow = $("slow").checked);
 $("read").onclick = readTable;
 $("close").onclick = () => choose(null);
@@ -384,7 +411,7 @@ function describeBelief({ believer, subject }) {
 function drawLegend() {
   const colours = theme();
   const signs = [["ok", "healthy; the digit is the node’s state"], ["unhealthy", "unhealthy: a health check fails, or the node is flapping"], ["drained", "drained"],
-    ["starting", "starting"], ["suspect", "suspected (not responding)"], ["dead", "dead"], ["left", "left"],
+    ["starting", "starting"], ["suspect", "suspected (not responding)"], ["dead", "dead"], ["left", "left, missing or not listed"],
     ["unreachable", "unreachable, but reachable by peers"], ["liar", "lying or misbehaving"], ["accused", "sent false information, but is not lying now"],
     ["misbehaving", "blacklisted for misbehaving"], ["invented", "invented by a liar; does not exist"]];
   $("legend").replaceChildren(

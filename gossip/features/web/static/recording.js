@@ -9,7 +9,26 @@ export async function unpack(element) {
 }
 
 /** Parse JSON lines, and add "node_stopped" events for killed nodes. */
-export const parseLog = (text) => withDeaths(text.split("\n").filter(Boolean).map((line) => JSON.parse(line)));
+export const parseLog = (text) => withDeaths(withStartsFirst(text.split("\n").filter(Boolean).map((line) => JSON.parse(line))));
+
+/**
+ * Move each "listener_started" before the other lines of its process. A node logs a resumed drain or a check that has
+ * not passed yet before it listens, and the start must not erase those. A line's id is NODE/PROCESS/NUMBER.
+ */
+function withStartsFirst(lines) {
+  const firsts = new Map(); // process → the index of its first line, until the process has started
+  const groups = lines.map((line) => [line]);
+  lines.forEach((line, index) => {
+    const [, process, number] = String(line.id).match(/^(.*)\/(\d+)$/) ?? [];
+    if (number === "1") firsts.set(process, index);
+    if (line.event !== "listener_started" || !firsts.has(process)) return;
+    const first = firsts.get(process);
+    firsts.delete(process);
+    groups[index] = [];
+    groups[first].unshift({ ...line, ts: lines[first].ts });
+  });
+  return groups.flat();
+}
 
 /**
  * Add the "node_stopped" event that a killed process cannot log. A node counts as stopped when a peer declares it dead
@@ -87,6 +106,7 @@ export class Recording {
       this.restart?.();
     }
     head.move(until);
+    head.state.setTime(until);
     lookahead.move(until);
     lookahead.state.prune(until); // prune first, because the number of flights is limited
     lookahead.move(until + ahead);

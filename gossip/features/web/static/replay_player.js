@@ -1,7 +1,7 @@
 // Plays a log that is embedded in the page, with a seek bar. It takes the place of LivePlayer.
 import { parseLog, Recording, unpack } from "./recording.js";
 import { theme } from "./theme.js";
-import { parseTimestamp, utc } from "./time.js";
+import { parseTimestamp, utc, utcDate } from "./time.js";
 import { isProblem } from "./timeline.js";
 
 const SPEEDS = [0.001, 0.01, 0.1, 1, 10, 60, 600];
@@ -42,6 +42,7 @@ export class ReplayPlayer {
     if (this.clock === recording.end) this.play(false);
     recording.move(this.clock, 4 * this.flight * this.speed);
     $("place").value = this.clock - recording.start;
+    $("day").textContent = utcDate(this.clock);
     $("when").textContent = `${utc(this.clock, this.speed < 1 ? 3 : 1)} UTC`;
     this.drawActivity();
   }

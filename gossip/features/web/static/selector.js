@@ -1,5 +1,6 @@
 // Which hosts the filter selects. The rules are those of `members`, but ignore case. Their reasons are in
-// gossip/common/usage/selector.py and gossip/server/commands/selection.py.
+// gossip/common/usage/selector.py and gossip/server/commands/selection.py. The filter also takes a service's name and
+// `state=2`, because the page shows both.
 
 // As in gossip/common/presentation/health_words.py, which decides each host's `health_words`.
 const STATE_WORDS = "ok healthy unhealthy failing misbehaving starting drained suspect unreachable flapping distrusted dead unresponsive left absent missing blacklisted banned blocked".split(" ");
@@ -10,8 +11,8 @@ const UNNAMED_CHECK = "(other)";
 const isState = (word) => STATE_WORDS.includes(word);
 const hasHealth = (host, word) => host.health_words.some((each) => each.toLowerCase() === word);
 const hasTag = ({ tags }, word) => Object.entries(tags).some((tag) => tag.join("=").toLowerCase() === word);
-const hasInTag = (host, word) => Object.values(host.tags).some((value) => value.toLowerCase().includes(word));
-const searchText = ({ name, address, note, tags }) => [name, address, note, ...Object.entries(tags).map((tag) => tag.join("="))].join(" ").toLowerCase();
+const hasInTag = (host, word) => [...Object.values(host.tags), ...host.services].some((value) => value.toLowerCase().includes(word));
+const searchText = ({ name, address, note, tags, services }) => [name, address, note, ...services, ...Object.entries(tags).map((tag) => tag.join("="))].join(" ").toLowerCase();
 
 /** Return a test for a glob with `*` and `?`. The lookaheads prevent backtracking, which could freeze the page. */
 function compilePattern(pattern) {
@@ -29,7 +30,9 @@ function selectTagged(hosts, word) {
   if (literal.length) return [`${key}=`, literal];
   const matches = compilePattern(value);
   const isNegated = operator === "!=";
-  const selected = hosts.filter(({ tags }) => {
+  const isStateColumn = key === "state" && !hosts.some(({ tags }) => Object.keys(tags).some((each) => each.toLowerCase() === key));
+  const selected = hosts.filter(({ tags, state }) => {
+    if (isStateColumn) return matches(String(state)) !== isNegated;
     const values = Object.keys(tags).filter((each) => each.toLowerCase() === key).map((each) => tags[each]);
     return (values.length ? values.some(matches) : !value) !== isNegated;
   });

@@ -3,6 +3,9 @@
 // Each node whose log is available has beliefs about the other nodes. If the subject's own log is available too, a
 // belief can be compared with the truth, and gets a verdict: right, late or wrong.
 //
+// The ring shows each host's condition as one node sees it, the `viewpoint`. A live page gets the conditions of the
+// Hosts page from that node. Only a replay derives them from log lines, in findings.js.
+//
 // `handleLine(line)` accepts the events of docs/EVENTS.md in chronological order, and these synthetic events:
 //   {event: "picture", node, ts, runs, strategy, trust, rows: [[address, state, timestamp, status, name, tags], …]}
 //     a snapshot of the node's member table; the first row is the node itself
@@ -11,10 +14,11 @@
 //   {event: "spread", node, ts, address, state, timestamp, known, members, took_s}
 //     how many members have the latest state change, as far as the node knows
 //   {event: "conditions", node, ts, members: {address: word, …}}
-//     what the node's Hosts page finds wrong with each member. Only a replay derives this from the log instead
+//     the condition of each host on the node's Hosts page, as the keys of `health` in `status --json`
 //   {event: "stage", …}
 //     the state of a demo's controls
 
+import { Findings } from "./findings.js";
 import { parseTimestamp } from "./time.js";
 
 const BANS = new Set(["misbehaving", "blocked"]);
@@ -23,6 +27,7 @@ const REMOVED = new Set(["dead", "left", "unreachable", ...BANS]);
 export const LIVE_STATUSES = ["ok", "suspect"];
 /** The statuses in `State.appearance` of a node that is a member. */
 export const MEMBER_STATUSES = ["ok", "unhealthy", "starting", "drained", "flapping", "suspect", "unreachable", "liar", "distrusted", "accused"];
+const STATUS_OF_KEY = { healthy: "ok", banned: "misbehaving" }; // the other conditions have the same name here
 const SIGNED = "signed, through ";
 const FLIGHTS_MAX = 2000;
 const CHANGES_MAX = 20;
@@ -30,15 +35,6 @@ const ANNOUNCEMENTS_MAX = 50;
 
 /** Return whether a log line declares a member dead, as opposed to departed or banned. */
 export const isDeath = ({ event, reason }) => event === "member_blacklisted" && !["left", "misbehaving"].includes(reason);
-
-/** Return the health that a "member_ill" line reports: "drained", "starting" or "unhealthy". */
-export function healthOf({ drained, failing, more_failing: more, starting, affects }) {
-  if (typeof drained === "string") return "drained";
-  const checks = Object.keys(failing ?? {});
-  if (more > 0 || checks.some((name) => affects?.[name]?.length !== 0)) return "unhealthy";
-  if (Object.keys(starting ?? {}).length > 0) return "starting";
-  return checks.length > 0 ? "ok" : "unhealthy"; // only advisory checks fail, or the line has no details
-}
 
 /** Judge the removal of a node that has a log. A lie justifies a ban, but only silence justifies a death. */
 function judgeRemoval(status, { runs, strategy, hasLied }) {
@@ -54,7 +50,6 @@ class Node {
     this.address = address;
     this.name = "";
     this.tags = {};
-    this.health = "ok"; // or "unhealthy", "starting" or "drained", as the node reports it
     this.hasLog = false;
     this.runs = true;
     this.end = "dead"; // or "left": how the node stopped, if `runs` is false
@@ -64,9 +59,9 @@ class Node {
     this.forgery = null; // the first {state, timestamp} that a peer believed, but that the node never announced
     this.announcements = []; // the latest known [timestamp, state] pairs
     this.beliefs = new Map(); // address → {state, timestamp, status, via, at}
+    this.findings = new Findings(); // what else this node has logged about each host
     this.since = null; // when any node first had a belief about this node
     this.believers = 0; // how many nodes have a belief about this node
-    this.suspectedBy = new Set(); // the nodes that suspect this node, or have removed it without a ban
     this.bannedBy = new Set(); // the nodes that have blacklisted this node for misbehaving
     this.verdicts = new Map(); // Node → the verdict on this node's belief about that Node
     this.tally = { right: 0, late: 0, wrong: 0, none: 0 };
@@ -74,8 +69,6 @@ class Node {
 
   /** Record the status that `believer` now has for this node. */
   noteOpinion(believer, status) {
-    if (status === "ok" || BANS.has(status)) this.suspectedBy.delete(believer);
-    else this.suspectedBy.add(believer);
     if (status === "misbehaving") this.bannedBy.add(believer);
     else if (this.bannedBy.delete(believer) && !this.bannedBy.size) this.hasLied = this.strategy !== null;
   }
@@ -100,7 +93,7 @@ export class State {
   constructor() {
     this.now = 0; // the time of the latest line, in Unix seconds
     this.nodes = new Map(); // address → Node
-    this.observer = null; // the first node with a log; nodes without a log are shown as it sees them
+    this.observer = null; // the first node with a log; on a live page, the node that serves the page
     this.logCount = 0; // how many nodes have a log
     this.trust = "verify";
     this.changes = []; // recent state changes, oldest first; `knows` maps each informed node to a time
@@ -117,6 +110,12 @@ export class State {
 
   get change() {
     return this.changes.at(-1) ?? null;
+  }
+
+  /** The node whose view the ring shows. In a replay, the next node with a log takes over while the first is stopped. */
+  get viewpoint() {
+    if (this.observer?.runs) return this.observer;
+    return this.nodes.values().find((one) => one.hasLog && one.runs) ?? this.observer;
   }
 
   /** Return the node with this address, creating it if necessary. */
@@ -150,11 +149,14 @@ export class State {
     this.version++;
   }
 
-  /** Record the health that `reporter` logged for a node, unless that node's own log is there to tell. */
-  setHealth(reporter, address, health) {
-    const node = this.node(address);
-    if (node === reporter || !node.hasLog) node.health = health;
-    this.version++;
+  /** Record that a new process runs as `node`. It inherits no attack or health problem, and no member that has stopped. */
+  restart(node) {
+    Object.assign(node, { runs: true, strategy: null, hasLied: node.bannedBy.size > 0 });
+    node.findings.restart();
+    for (const { address, runs, findings } of this.nodes.values()) {
+      findings.forgetHealth(node.address);
+      if (!runs && LIVE_STATUSES.includes(node.beliefs.get(address)?.status)) this.forget(node, address);
+    }
   }
 
   /** Apply one log line. An event without a handler only advances the time and registers its node. */
@@ -169,6 +171,13 @@ export class State {
     }
     const handle = HANDLERS[line.event];
     if (handle) handle(this, node, line);
+    if (!this.conditions && node.findings.handleLine(line, this.now)) this.version++;
+  }
+
+  /** Set the time of a replay between two lines, because a finding can expire without a line. */
+  setTime(now) {
+    if (Math.floor(now) !== Math.floor(this.now)) this.version++;
+    this.now = now;
   }
 
   /** Drop the flights that arrived before the given time. */
@@ -177,37 +186,24 @@ export class State {
     this.flights.splice(0, old < 0 ? this.flights.length : old);
   }
 
-  /** Return the {state, status} to display: the truth if the node has a log, else the observer's belief. */
-  appearance(node) {
-    if (node.hasLog) return { state: node.state, status: this.trueStatus(node) };
-    if (this.stage) return { state: null, status: "invented" };
-    const belief = this.observer?.beliefs.get(node.address);
-    if (!belief) return { state: null, status: "unknown" };
-    if (REMOVED.has(belief.status)) return { state: belief.state, status: belief.status };
-    if (this.conditions) return { state: belief.state, status: this.conditions.get(node.address) ?? "ok" };
-    return { state: belief.state, status: belief.status === "ok" ? node.health : belief.status };
+  /** Return the condition of `node` as the viewpoint sees it, or "unknown". */
+  conditionOf(node) {
+    const { viewpoint } = this;
+    let status = viewpoint?.beliefs.get(node.address)?.status;
+    if (this.conditions) return this.conditions.get(node.address) ?? (status === "left" ? "left" : "unknown"); // Hosts omits those that left
+    if (node.hasLog) status ??= node.runs ? "ok" : node.end; // the viewpoint itself, or its log starts too late
+    return status ? viewpoint.findings.conditionOf(node, status, this.now) : "unknown";
   }
 
-  /**
-   * Return the status of a node that has a log.
-   *
-   * On a live page, the Hosts page's verdict comes first. In a replay, a liar counts as blacklisted once no honest node
-   * lists it as a member, and after its attack until all have readmitted it.
-   */
-  trueStatus(node) {
-    if (!node.runs) return node.end;
-    const condition = this.conditions?.get(node.address);
-    if (condition === "distrusted" && node.strategy === null) return "accused"; // with hearsay, honest nodes repeat lies
-    if (condition) return condition;
-    if (this.conditions && node.strategy !== null) return "liar";
-    const isWitness = (one) => one.runs && !one.strategy;
-    const isBanned = !this.conditions && [...node.bannedBy].some(isWitness);
-    if (node.strategy !== null) {
-      const isFooled = (one) => isWitness(one) && LIVE_STATUSES.includes(one.beliefs.get(node.address)?.status);
-      return isBanned && ![...this.nodes.values()].some(isFooled) ? "misbehaving" : "liar";
-    }
-    if (isBanned) return "misbehaving";
-    return node.suspectedBy.size ? "suspect" : this.conditions ? "ok" : node.health;
+  /** Return the {state, status} to display. A known lie is added to the condition only if it hides no fault. */
+  appearance(node) {
+    const state = node.hasLog ? node.state : (this.viewpoint?.beliefs.get(node.address)?.state ?? null);
+    const status = this.conditionOf(node);
+    const isLying = node.runs && node.strategy !== null;
+    if (this.stage && !node.hasLog && ["ok", "unknown"].includes(status)) return { state: null, status: "invented" };
+    if (status === "ok" && isLying) return { state, status: "liar" };
+    if (status === "distrusted" && node.hasLog && !isLying) return { state, status: "accused" }; // with hearsay, honest nodes repeat lies
+    return { state, status };
   }
 
   /** Judge one node's belief about another: "right", "late", "wrong", or "none" if it has no belief. */
@@ -268,6 +264,7 @@ export class State {
   /** Delete the belief of `node` about the member at `address`. */
   forget(node, address) {
     const subject = this.nodes.get(address);
+    node.findings.forget(address);
     if (!node.beliefs.delete(address)) return;
     subject.believers--;
     subject.noteOpinion(node, "ok");
@@ -385,6 +382,7 @@ const HANDLERS = {
   picture(state, node, line) {
     const known = new Set(line.rows.map(([address]) => address));
     for (const address of [...node.beliefs.keys()]) if (!known.has(address)) state.forget(node, address);
+    if (line.runs && !node.runs) state.restart(node); // a simulation logs no other line for a start
     Object.assign(node, { runs: line.runs, strategy: line.strategy, hasLied: node.hasLied || line.strategy !== null });
     state.trust = line.trust ?? state.trust;
     for (const [address, digit, timestamp, status, name, tags] of line.rows) {
@@ -401,7 +399,7 @@ const HANDLERS = {
     if (change && state.logCount === 1) Object.assign(change, { known: line.known, of: line.members, took: line.took_s });
   },
   conditions(state, node, line) {
-    state.conditions = new Map(Object.entries(line.members).map(([address, word]) => [address, word === "banned" ? "misbehaving" : word]));
+    state.conditions = new Map(Object.entries(line.members).map(([address, word]) => [address, STATUS_OF_KEY[word] ?? word]));
     state.version++;
   },
   stage(state, node, line) {
@@ -412,8 +410,7 @@ const HANDLERS = {
     if (isFirst) for (const each of state.nodes.values()) state.recountBeliefsAbout(each);
   },
   listener_started(state, node, line) {
-    if (!node.runs) node.health = "ok"; // a restarted node logs what is still wrong
-    node.runs = true;
+    state.restart(node);
     state.trust = line.trust;
     if ("state" in line) node.announce(line.state, line.timestamp);
     state.recountBeliefsAbout(node);
@@ -455,13 +452,12 @@ const HANDLERS = {
     if (setting === "node.name") state.setNameAndTags(node, value, node.tags);
     if (tag) state.setNameAndTags(node, node.name, { ...node.tags, [tag]: value });
   },
-  member_ill: (state, node, line) => state.setHealth(node, line.member, healthOf(line)),
-  member_well: (state, node, line) => state.setHealth(node, line.member, "ok"),
   member_suspected: (state, node, line) => state.setBelief(node, line.member, { status: "suspect" }),
   member_answered: clearSuspicion,
   member_confirmed: clearSuspicion,
   member_displaced(state, node, line) {
-    if (line.member !== node.address) state.setHealth(node, line.member, "ok"); // the new host logs its own problems
+    if (line.member !== node.address) node.findings.forget(line.member); // they were about the former host
+    state.version++;
   },
   member_blacklisted(state, node, line) {
     if (line.reason === "address_taken") return; // the ring shows the host that has the address now

@@ -5,3 +5,6 @@ export const parseTimestamp = ({ ts }) => Date.parse(ts) / 1000 + Number(`0.000$
 
 /** Format the time of day in UTC, with `digits` (0 to 3) decimals. */
 export const utc = (seconds, digits = 0) => new Date(seconds * 1000).toISOString().slice(11, digits ? 20 + digits : 19);
+
+/** Format the date in UTC, as in 2026-12-18. */
+export const utcDate = (seconds) => new Date(seconds * 1000).toISOString().slice(0, 10);

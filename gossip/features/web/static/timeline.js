@@ -1,5 +1,6 @@
 // The timeline of the ring page. Identical reports from several nodes are merged into one entry with a count.
-import { healthOf, visible } from "./state.js";
+import { healthOf } from "./findings.js";
+import { visible } from "./state.js";
 import { parseTimestamp } from "./time.js";
 
 const ENTRIES_MAX = 40;

@@ -87,6 +87,7 @@ def _host_row(number: int) -> dict[str, Any]:
         "health": health,
         "health_text": "dead" if number == _DEAD else "healthy",
         "health_words": ["dead"] if number == _DEAD else ["healthy", "ok"],
+        "services": [],
         "mark": choose_mark(health),
         "rank": LABELS_BY_SEVERITY.index(health),
         "is_ill": number == _DEAD,

@@ -128,6 +128,17 @@ def test_a_malformed_url_opens_the_page(site: Site, rest: str) -> None:
     assert (page.locator("tbody tr[id]").count(), page.locator("tr.group").count()) == (5, 0)
 
 
+def test_a_comparison_of_views_ends_when_the_node_is_frozen(own_site: Site) -> None:
+    page = own_site.open()
+    own_site.terminal.child.send_signal(signal.SIGSTOP)
+    try:
+        page.click("#ask")
+        own_site.reads("#differences", "^The node is not responding.$")
+        expect(page.locator("#ask")).to_be_enabled()
+    finally:
+        own_site.terminal.child.send_signal(signal.SIGCONT)
+
+
 def test_a_comparison_of_views_has_its_time(site: Site) -> None:
     site.open().click("#ask")
     site.reads("#differences", r"^At \d\d:\d\d UTC: ")

@@ -152,7 +152,7 @@ def test_a_liar_is_shown_as_blacklisted_and_later_judged_like_any_other_node(own
     demo.sees("#member-status", "Blacklisted for misbehaving, and still lying")
     demo.sees("#summary", "3 members · 1 blacklisted")
     demo.page.select_option("#attack", "")
-    demo.sees("#member-status", re.compile("In state ., alive"))
+    demo.sees("#member-status", re.compile("In state ., healthy"))
     demo.sees("#tally", "12 of 12 entries are correct")
     demo.page.click("text=Partition the network")
     demo.sees("#tally", "4 of 12 entries are correct, 8 wrong")
@@ -364,9 +364,9 @@ def test_the_reducer_follows_a_liar_from_its_attack_to_its_readmission(demo: Dem
         """,
     )
     assert found == [
-        *("liar right", "liar right", "misbehaving right"),
+        *("liar right", "misbehaving right", "misbehaving right"),
         *("misbehaving late", "misbehaving late", "ok right"),
-        *("suspect wrong", "misbehaving wrong"),
+        *("dead wrong", "misbehaving wrong"),
     ]
 
 

@@ -126,6 +126,39 @@ def test_the_ring_says_that_the_first_node_has_not_detected_a_liar(start_demo: S
     expect(demo.hosts.locator("#headline")).to_have_text(_HEALTHY)
 
 
+def test_a_lie_of_the_first_node_is_shown_with_the_verdict_of_the_others(start_demo: StartDemo) -> None:
+    demo = start_demo(*settings(blacklist__blacklist_base_s=600, blacklist__blacklist_max_s=600))
+    demo.ring.press("#ring", "ArrowRight")
+    demo.ring.select_option("#attack", "garbage")
+    expect(demo.ring.locator("#member-others")).to_contain_text("it a liar.")
+    expect(demo.ring.locator("#member-status")).to_have_text("In state 1, lying")
+    expect(demo.ring.locator("#summary")).to_have_text(re.compile(" · 1 liar$"))
+
+
+def test_the_ring_shows_a_partition_as_the_first_node_sees_it(start_demo: StartDemo) -> None:
+    demo = start_demo()
+    demo.button("Partition rack b").click()
+    expect(demo.ring.locator("#summary")).to_have_text("3 members · 2 dead")
+    expect(demo.ring.locator("#viewpoint")).to_have_text("as seen from lb-1")
+    demo.ring.press("#ring", "ArrowRight")
+    expect(demo.ring.locator("#member-status")).to_have_text("In state 1, healthy")
+    expect(demo.ring.locator("#member-others")).to_have_text("web-1 and db-1 consider it dead.")
+    demo.ring.press("#ring", "ArrowRight")
+    expect(demo.ring.locator("#member-status")).to_have_text("Dead, but still running")
+    expect(demo.ring.locator("#member-others")).to_have_text("db-1 considers it alive.")
+
+
+def test_a_refused_change_resets_its_menu(start_demo: StartDemo) -> None:
+    demo = start_demo()
+    demo.ring.route("**/page/do/*", lambda route: route.fulfill(status=409, body="refused"))
+    demo.ring.press("#ring", "ArrowRight")
+    for menu, choice in (("#attack", "garbage"), ("#pace", "10")):
+        before = demo.ring.input_value(menu)
+        demo.ring.focus(menu)
+        demo.ring.select_option(menu, choice)
+        expect(demo.ring.locator(menu)).to_have_value(before)
+
+
 def test_either_page_heals_the_partition_that_the_other_has_made(start_demo: StartDemo) -> None:
     demo = start_demo()
     demo.ring.click("text=Partition the network")
@@ -208,8 +241,50 @@ def test_the_url_keeps_the_token_and_a_new_token_takes_effect(start_demo: StartD
     expect(demo.button("heal the network")).to_be_visible()
 
 
-def test_the_filter_takes_a_tag_as_the_page_writes_it(start_demo: StartDemo) -> None:
+def test_the_filter_takes_what_the_page_shows(start_demo: StartDemo) -> None:
     page = start_demo().hosts
-    for words, names in {"rack b": "db-1 web-1", "Rack C role web": "web-2", "db rack c": "db-2"}.items():
+    selections = {
+        "rack b": "db-1 web-1",
+        "Rack C role web": "web-2",
+        "db rack c": "db-2",
+        "rack = b": "db-1 web-1",
+        "shop": "web-1 web-2",
+        "state=2": "web-1",
+        "shop state != 2": "web-2",
+    }
+    for words, names in selections.items():
         page.fill("#filter", words)
         expect(page.locator("tbody tr[id] a")).to_have_text(names.split())
+
+
+def test_a_demo_with_liars_sends_the_alert_that_it_promises(tmp_path: Path, browser: Browser) -> None:
+    first, victim, _ = (f"{HOST}:{port}" for port in free_ports(3))
+    command = (
+        *GOSSIPD,
+        "demo",
+        "--nodes",
+        "3",
+        "--liars",
+        "1",
+        "--attack",
+        "mute",
+        "--listen",
+        first,
+        *_FAST,
+    )
+    with closing(Terminal(tmp_path, command)) as terminal, browser.new_page() as page:
+        page.goto(terminal.wait_line(r"web UI:  (\S+)")[1].replace("#", "?machines#"))
+        expect(page.locator("#headline")).to_have_text("All 3 hosts are healthy.")
+        page.get_by_role("button", name=f"Kill {victim}").click()
+        expect(page.locator("#messages")).to_contain_text(victim)
+
+
+def test_twelve_nodes_leave_each_row_of_buttons_on_one_line(tmp_path: Path, browser: Browser) -> None:
+    command = (*GOSSIPD, "demo", "--nodes", "12", "--listen", f"{HOST}:{free_ports(12)[0]}")
+    with (
+        closing(Terminal(tmp_path, command)) as terminal,
+        browser.new_page(viewport={"width": 1280, "height": 800}) as page,
+    ):
+        page.goto(terminal.wait_line(r"web UI:  (\S+)")[1])
+        expect(page.get_by_role("button", name="Kill web-5")).to_be_visible()
+        assert len({box["top"] for box in page.evaluate(_BOXES)}) == 3

@@ -9,7 +9,7 @@ import json
 import re
 import shlex
 from base64 import b64decode
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -17,6 +17,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from gossip.cli import main
+from gossip.core.settings import Settings
 from gossip.lab.replay import command as replay
 from gossip.lab.replay.log_parser import LogExcerpt, parse_log_events
 from tests.support import launch
@@ -27,7 +28,8 @@ A, B = "10.0.0.1:5001", "10.0.0.2:5001"
 
 def line(second: int, node: str, event: str, **fields: object) -> bytes:
     level = "warning" if event == "member_blacklisted" else "info"
-    head = {"ts": f"2026-12-17T09:00:{second:02}.000000Z", "level": level, "event": event, "node": node}
+    ts = f"2026-12-17T09:{second // 60:02}:{second % 60:02}.000000Z"
+    head = {"ts": ts, "level": level, "event": event, "node": node}
     return json.dumps(head | fields).encode()
 
 
@@ -177,6 +179,88 @@ def test_a_node_that_logs_nothing_while_a_peer_loses_it_is_not_dead(browser: Bro
         page.fill("#place", "45")
         expect(page.locator("#news li").first).to_contain_text("db-1 rejoined")
         expect(page.locator("#summary")).to_have_text("2 members")
+
+
+def start(second: int, node: str, **fields: object) -> bytes:
+    return line(second, node, "listener_started", trust="verify", state=0, timestamp=second, **fields)
+
+
+JOINED = [start(0, A), start(1, B), line(2, A, "member_added", member=B, state=0, timestamp=1)]
+
+
+def expect_summaries(page: Page, summaries: Mapping[int, str]) -> None:
+    for second, summary in summaries.items():
+        page.fill("#place", str(second))
+        expect(page.locator("#when")).to_have_text(f"09:{second // 60:02}:{second % 60:02}.0 UTC")
+        expect(page.locator("#summary")).to_have_text(summary)
+
+
+@pytest.mark.parametrize(
+    ("event", "fields", "word"),
+    [
+        ("adversary_set", {"strategy": "mute"}, "liar"),
+        ("member_ill", {"member": B, "failing": {"app": "down"}}, "unhealthy"),
+        ("member_ill", {"member": B, "drained": "new disk"}, "drained"),
+    ],
+)
+def test_a_start_forgets_the_former_process_unless_the_new_one_is_the_same(
+    browser: Browser, tmp_path: Path, event: str, fields: dict[str, object], word: str
+) -> None:
+    """A process logs its health before it listens, and a peer logs no health that has not changed."""
+    lines = [*JOINED, line(10, B, event, **fields)]
+    if event == "member_ill":
+        lines.append(line(11, A, event, **fields))
+    lines += [line(20, B, event, id=f"{B}/2/1", **fields), start(21, B, id=f"{B}/2/2")]
+    lines.append(start(30, B, id=f"{B}/3/1"))
+    with browser.new_page() as page:
+        open_replay(page, tmp_path, lines)
+        faulty = f"2 members · 1 {word}"
+        expect_summaries(page, {5: "2 members", 15: faulty, 25: faulty, 30: "2 members"})
+
+
+def test_flapping_and_distrust_last_as_long_as_at_the_node(browser: Browser, tmp_path: Path) -> None:
+    """Both outlast the member's restart. No line ends the distrust, so the page knows the defaults."""
+    defaults = Settings()
+    assert defaults.attention.distrust_s == defaults.blacklist.strike_decay_s
+    end = 10 + int(defaults.blacklist.strike_decay_s)
+    lines = [
+        *JOINED,
+        line(10, A, "strike_given", peer=B, reason="false_hints", strikes=1),
+        line(20, A, "member_unsteady", member=B, changes=3),
+        start(30, B),
+        line(90, A, "member_steady", member=B, after_s=70),
+        line(end + 9, A, "own_state_set", previous=0, state=1, timestamp=end),
+    ]
+    with browser.new_page() as page:
+        open_replay(page, tmp_path, lines)
+        distrusted = "2 members · 1 misbehaving"
+        expect_summaries(page, {15: distrusted, 35: "2 members · 1 flapping", end - 1: distrusted})
+        expect_summaries(page, {end + 1: "2 members", end - 2: distrusted})
+
+
+def test_another_node_is_the_viewpoint_while_the_first_is_stopped(browser: Browser, tmp_path: Path) -> None:
+    lines = [
+        *JOINED,
+        line(10, A, "node_stopped", exit_status=0),
+        line(10, B, "member_blacklisted", member=A, reason="left"),
+        line(20, B, "node_stopped", exit_status=0),
+        start(30, A),
+    ]
+    with browser.new_page() as page:
+        open_replay(page, tmp_path, lines)
+        for second, viewpoint in ((15, "10.0.0.2"), (30, "10.0.0.1")):
+            expect_summaries(page, {second: "1 member · 1 left"})
+            expect(page.locator("#viewpoint")).to_have_text(f"as seen from {viewpoint}")
+
+
+def test_a_replay_shows_the_date_and_the_times_of_a_members_history(browser: Browser, tmp_path: Path) -> None:
+    with browser.new_page(timezone_id="Pacific/Honolulu") as page:
+        open_replay(page, tmp_path, ONE)
+        expect_summaries(page, {45: "1 member · 1 dead"})
+        expect(page.locator("#day")).to_have_text("2026-12-17")
+        for _ in (A, B):
+            page.press("#ring", "ArrowRight")
+        expect(page.locator("#story li").first).to_have_text("09:00:40 db-1 is dead")
 
 
 # Notes whether each column of the grid last had a bold label. Those labels are the only rotated text.

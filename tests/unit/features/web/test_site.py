@@ -85,13 +85,20 @@ def lines_of(batches: Iterator[bytes]) -> list[dict[str, Any]]:
     return json.loads(message[6:])
 
 
+def ring_feed(node: FakeNodeApi) -> event_feed.EventFeed:
+    return event_feed.EventFeed([node], cluster_feed.ClusterFeed(node, ""))
+
+
 def test_a_browser_gets_a_snapshot_and_then_log_lines(monkeypatch: pytest.MonkeyPatch) -> None:
     node = FakeNodeApi()
-    batches = event_feed.EventFeed([node]).stream()
+    batches = ring_feed(node).stream()
     assert not node.watchers
     assert next(batches).startswith(b"retry")
     picture, conditions = lines_of(batches)
-    assert (conditions["event"], conditions["members"]) == ("conditions", {})
+    assert (conditions["event"], conditions["members"]) == (
+        "conditions",
+        {str(OWN): "healthy", str(PEER): "healthy"},
+    )
     assert picture["event"] == "picture"
     assert [row[:2] for row in picture["rows"]] == [[str(OWN), 3], [str(PEER), 1]]
     for watcher in node.watchers:
@@ -152,7 +159,7 @@ def test_a_browser_can_ask_where_members_disagree() -> None:
 def test_a_browser_gets_the_history_from_before_it_connected() -> None:
     node = FakeNodeApi()
     node.history.handle_event(changes.departed(PEER, "refused"), 2.0)
-    batches = event_feed.EventFeed([node]).stream()
+    batches = ring_feed(node).stream()
     next(batches)
     past, picture, _ = lines_of(batches)
     assert past["lines"] == [{"at": 2, "about": str(PEER), "text": f"{PEER} is dead: connection refused"}]
@@ -161,14 +168,14 @@ def test_a_browser_gets_the_history_from_before_it_connected() -> None:
 
 def test_an_idle_ring_gets_a_heartbeat_that_its_script_can_see(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(event_feed, "_HEARTBEAT_S", 0.0)
-    batches = event_feed.EventFeed([FakeNodeApi()]).stream()
+    batches = ring_feed(FakeNodeApi()).stream()
     assert b"data: []\n\n" in islice(batches, 5)
 
 
 def test_a_slow_browser_loses_lines_and_gets_a_new_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(event_feed, "_QUEUED_LINES_MAX", 3)
     node = FakeNodeApi()
-    one = event_feed.EventFeed([node])
+    one = ring_feed(node)
     batches = one.stream()
     next(batches), lines_of(batches)
     for _ in range(9):
@@ -180,7 +187,7 @@ def test_a_slow_browser_loses_lines_and_gets_a_new_snapshot(monkeypatch: pytest.
 
 def test_a_liar_cannot_flood_the_page() -> None:
     node = FakeNodeApi()
-    batches = event_feed.EventFeed([node]).stream()
+    batches = ring_feed(node).stream()
     next(batches), lines_of(batches)
     for _ in range(1000):
         node.watchers[0](HintReceived(PEER, str(BAD), 1_630_281_200, 2))
