@@ -289,9 +289,9 @@ def refuse_reimported_main() -> None:
     for frame, _ in chain.from_iterable(map(traceback.walk_stack, stacks)):
         if frame.f_code.co_name == "<module>" and frame.f_globals.get("__name__") == "__mp_main__":
             raise NodeFailed(
-                "multiprocessing is importing the main module again, so this Cluster would be a second "
-                'member that does no work; create it under `if __name__ == "__main__":`, or in a function '
-                "that a worker calls"
+                "multiprocessing is importing the main module again, so each process would start a member; "
+                'for one member, create the Cluster under `if __name__ == "__main__":`; for one in each '
+                "worker, create it in a function, such as a web app's lifespan handler"
             )
 
 

@@ -59,6 +59,7 @@ class LeaveOffers:
         self._offer(out, now)
 
     def handle_outcome(self, peer: Address, outcome: OfferOutcome, out: Output, now: Instant) -> None:
+        """Count an outcome, and make further offers while acceptances are missing."""
         if peer not in self._open:
             return
         match outcome:

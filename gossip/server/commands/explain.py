@@ -22,7 +22,7 @@ from gossip.server.problems.cluster_state import read_cluster_state
 
 _HISTORY_LINES = 12  # a node may have sent many user events
 _REPEATED_KINDS = ("command", "event", "described", "state")  # a program may cause these all day
-_REPEATS_KEPT = 3
+_PREFERRED_REPEATS = 3
 
 
 def outage_condition(node: NodeApi, report: MemberReport) -> Condition | None:
@@ -98,7 +98,7 @@ def history_entry_fields(entry: HistoryEntry) -> as_json.JsonObject:
 
 
 def select_latest(entries: Sequence[HistoryEntry], count: int) -> list[HistoryEntry]:
-    """Return the last `count` entries, except that a host's older repeats give way to all other entries.
+    """Return the last `count` entries, except that older ones of a routine kind give way to all others.
 
     Otherwise a monitor that runs `ask load` every minute would soon hide that a host has died.
     """
@@ -106,9 +106,9 @@ def select_latest(entries: Sequence[HistoryEntry], count: int) -> list[HistoryEn
     ranks = []
     for index, each in reversed([*enumerate(entries)]):
         command = each.detail.partition(" ")[0] if each.kind == "command" else ""
-        key = each.host_id, each.kind, command
+        key = each.kind, command  # not by host, or a job on each of seven hosts would fill the list
         seen[key] += 1
-        is_preferred = each.kind not in _REPEATED_KINDS or seen[key] <= _REPEATS_KEPT
+        is_preferred = each.kind not in _REPEATED_KINDS or seen[key] <= _PREFERRED_REPEATS
         ranks.append((is_preferred, index))
     return [entries[index] for index in sorted(index for _, index in sorted(ranks)[-count:])]
 

@@ -55,7 +55,7 @@ def run_pool(directory: Path, method: str, top_level: str) -> tuple[str, str]:
 def test_importing_the_main_module_again_starts_no_member(tmp_path: Path, method, top_level) -> None:
     output, errors = run_pool(tmp_path, method, top_level)
     assert output == ""
-    assert "NodeFailed" in errors and 'create it under `if __name__ == "__main__":`' in errors
+    assert "NodeFailed" in errors and 'the Cluster under `if __name__ == "__main__":`' in errors
 
 
 @pytest.mark.parametrize("method", ["spawn", "forkserver", "fork"])

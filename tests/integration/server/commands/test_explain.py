@@ -266,7 +266,7 @@ def test_routine_commands_and_events_do_not_push_a_death_out_of_history(command:
     node.history.append_command(events.UserCommand("block", "10.0.0.9:1", "ok", "socket"), time.time())
     for number in range(30):
         node.history.append_command(events.UserCommand(command, f"n{number}", "ok", "socket"), time.time())
-        node.history.append("event", PEER, time.time(), f"deploy {number}")
+        node.history.append("event", PEER._replace(port=1 + number), time.time(), f"deploy {number}")
     more, death, block, *routine = run_command(node, "history").lines
     assert (more, len(routine)) == ("(42 earlier; --all shows them)", 18)
     assert "is dead" in death and "block" in block
