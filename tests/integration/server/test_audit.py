@@ -84,10 +84,10 @@ def test_a_refusal_names_the_kernels_user_whatever_the_client_claims(
     monkeypatch.setattr(server, "has_write_access", lambda sock: False)
     monkeypatch.setattr(server, "peer_uid", lambda sock: 54_321)
     client = serve(node.daemon).connect_raw()
-    for line in ("members", "drain", "checks", "set log.level Zq7"):
+    for line in ("members", "drain", "checks", "status --on *", "set log.level Zq7"):
         client.request(b'{"do":"run","id":1,"line":"%s","sudo_user":"root\\n"}\n' % line.encode())
     client.request(b'{"do":"answer","id":1,"name":"load"}\n')
-    denied = ("drain", "checks", "set log.level …", "answer load")
+    denied = ("drain", "status", "set log.level …", "answer load")
     assert list_audited(node) == [(line, "denied") for line in denied]
     events = node.log.of_type(UserCommand)
     assert {each.user for each in events} == {"user 54321"}

@@ -64,6 +64,7 @@ MOMENTARY_EVENTS: Final[Mapping[str, str]] = {
     "hint_disproved": "one hint was wrong; a peer that keeps sending such hints is `member_distrusted`",
     "offset_damaged": "the node sends the spool again",
     "own_entry_refuted": "the node has corrected the entry",
+    "read_refused": "the sender was told why, and this node's settings are as its operator wants them",
     "cluster_changed": "the node continues in its new cluster",
     "drain_resumed": "the drain itself is the problem `drained`",
     "own_key_made": "the node continues with its new key",

@@ -328,7 +328,8 @@ def test_a_node_that_joins_lists_all_members_or_none(start: StartDaemon) -> None
     seed, *others, late = free_addresses(9)
     cluster = [start(seed), *(start(each, seed) for each in others)]
     wait_until(lambda: all(len(one.states()) == 8 for one in cluster), "all know all")
-    node = start(late, seed, interval_s=5.0)
+    # A request that times out on a busy host also ends the wait for that member.
+    node = start(late, seed, interval_s=5.0, pull_timeout_s=60.0)
     health = node.daemon.readiness
     wait_until(lambda: health.why_incomplete() is None, "a list")
     assert len(node.states()) == 9
