@@ -103,10 +103,10 @@ def no_failed_request(balancer: ContainerHost) -> Iterator[dict[str, int]]:
     assert "upstream" not in errors.read_text()
 
 
-@pytest.fixture
-def site() -> Iterator[ContainerSite]:
+@contextmanager
+def guide_hosts(packages: str = "nginx") -> Iterator[ContainerSite]:
     """What the guide requires: a host with nginx, three with the application, and a webhook."""
-    with container_hosts(4, "400m", f"{PACKAGES},nginx") as site:
+    with container_hosts(4, "400m", f"{PACKAGES},{packages}") as site:
         _, *webs = site
         for web in webs:
             web.run("systemctl disable --now nginx")
@@ -117,6 +117,12 @@ def site() -> Iterator[ContainerSite]:
                 yield site
             finally:
                 webhook.kill()
+
+
+@pytest.fixture
+def site() -> Iterator[ContainerSite]:
+    with guide_hosts() as site:
+        yield site
 
 
 def read_sections() -> list[str]:

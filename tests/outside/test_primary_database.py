@@ -67,9 +67,9 @@ class Client:
             thread.join()
 
 
-def read_recipe():
+def read_recipe(source=ROOT):
     """Return the manual's settings for a Redis host and for the answering node."""
-    section = (ROOT / "docs/DISCOVERY.md").read_text().partition("### A primary database")[2]
+    section = (source / "docs/DISCOVERY.md").read_text().partition("### A primary database")[2]
     return re.findall(r"```toml\n(.*?)```", section, re.DOTALL)[:2]
 
 
