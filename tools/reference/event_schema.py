@@ -6,18 +6,29 @@ A field of an unsupported type is an error, because its form in the log would be
 import inspect
 import json
 from collections.abc import Mapping
-from typing import Any, get_args, get_origin
+from typing import Any, Final, get_args, get_origin
 
 from gossip.core.settings import LEVELS
 from gossip.core.wire.address import Address
 from gossip.server.log.catalogue import CATALOGUE, EventSpec
 from gossip.server.log.daemon_events import EventsDropped
-from gossip.server.log.event_docs import COMMON_FIELD_DOCS, choices_of, describe_field, fields_of, unit_of
+from gossip.server.log.event_docs import choices_of, describe_field, fields_of, unit_of
 from tools.reference.markdown import DOCS_DIR
 
 type Schema = dict[str, Any]
 
 SCHEMA_FILE = DOCS_DIR.parent / "config" / "events.schema.json"
+COMMON_FIELD_DOCS: Final[Mapping[str, str]] = {
+    "ts": "when the line was written: UTC, with six decimals",
+    "level": "the severity of the event",
+    "event": "the name of the event",
+    "node": "the advertised address of the node that wrote the line",
+    "id": "NODE/BOOT/NUMBER: the node, its process start, and the line's sequence number, from 1; a line "
+    "that was sent twice has the same id, and a missing number means a dropped line",
+    "node_name": "the name of the node that wrote the line",
+    "member_name": "the name of the `member`, `peer` or `sender` in this line",
+    "repeated": "how many events this line represents, if some were suppressed",
+}
 _JSON_TYPES: Mapping[Any, str] = {str: "string", int: "integer", float: "number", bool: "boolean"}
 _SHARED_DEFINITIONS: Mapping[str, Schema] = {
     "address": {"type": "string", "pattern": r"^([0-9.]+|\[[0-9a-f:]+\]):[1-9][0-9]{0,4}$"},

@@ -12,7 +12,6 @@ from typing import Final
 
 from gossip.server.log.catalogue import CATALOGUE, EventSpec
 from gossip.server.log.event_docs import (
-    COMMON_FIELD_DOCS,
     FIELD_DOCS,
     MODULE_DOCS,
     describe_field,
@@ -21,6 +20,7 @@ from gossip.server.log.event_docs import (
     fields_of,
 )
 from gossip.server.log.event_topics import TOPICS, Topic
+from tools.reference.event_schema import COMMON_FIELD_DOCS
 from tools.reference.markdown import (
     DOCS_DIR,
     abridge,

@@ -14,17 +14,6 @@ from gossip.core.settings import Module
 from gossip.core.wire.address import Address
 from gossip.server.log.catalogue import EventSpec
 
-COMMON_FIELD_DOCS: Final[Mapping[str, str]] = {
-    "ts": "when the line was written: UTC, with six decimals",
-    "level": "the severity of the event",
-    "event": "the name of the event",
-    "node": "the advertised address of the node that wrote the line",
-    "id": "NODE/BOOT/NUMBER: the node, its process start, and the line's sequence number, from 1; a line "
-    "that was sent twice has the same id, and a missing number means a dropped line",
-    "node_name": "the name of the node that wrote the line",
-    "member_name": "the name of the `member`, `peer` or `sender` in this line",
-    "repeated": "how many events this line represents, if some were suppressed",
-}
 MODULE_DOCS: Final[Mapping[Module, str]] = {
     "pull": "reading other nodes' tables",
     "streams": "the long-lived connections that carry updates",

@@ -11,9 +11,9 @@ from gossip.common.config.setting_types import COMMON_FIELDS
 from gossip.core.redaction import format_setting, redact_setting
 from gossip.core.settings import LogSettings
 from gossip.server.log.daemon_events import ControlOpened
-from gossip.server.log.event_docs import COMMON_FIELD_DOCS
 from gossip.server.log.logger import create_event_log
 from tests.support.log.recording_sink import RecordingSink
+from tools.reference.event_schema import COMMON_FIELD_DOCS
 
 
 def test_later_sources_add_replace_and_remove_fields(tmp_path: Path) -> None:
