@@ -12,14 +12,10 @@ from gossip.core.text import format_count, printable
 from gossip.ops.doctor.findings import Finding
 from gossip.server.api import Problem
 from gossip.server.net.outbound.http_client import HttpClient
-from gossip.server.net.outbound.http_messages import Content, RequestError, Stage
+from gossip.server.net.outbound.http_messages import RequestError, Stage
 from gossip.server.net.outbound.https import TlsOptions
 
 _CONNECT_TIMEOUT_S = 3.0
-
-
-class _Connected(Exception):
-    """Cancels a request once its connection is established."""
 
 
 def confirm_checks_pass(
@@ -78,17 +74,9 @@ def check_receivers(urls: Sequence[str], failing: Mapping[str, str]) -> Iterator
 
 def _connect(receiver: ReceiverSpec) -> RequestError | None:
     """Connect to a receiver as a delivery would, including the proxy and TLS. Return the error, if any."""
-
-    def cancel() -> Content:
-        raise _Connected
-
     tls = TlsOptions(ca_file=receiver.ca_file)
     try:
-        HttpClient(use_proxy=True).request(
-            "POST", receiver.url, cancel, tls=tls, timeout_s=_CONNECT_TIMEOUT_S
-        )
+        HttpClient(use_proxy=True).test_connection(receiver.url, tls, _CONNECT_TIMEOUT_S)
     except RequestError as error:
         return error
-    except _Connected:
-        pass
     return None

@@ -7,7 +7,6 @@ import errno
 import gzip
 import re
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from http import HTTPStatus
 from time import time
 from typing import Final
@@ -38,10 +37,6 @@ _HEADER: Final = re.compile(r"""(?:-H\s*)?(["']?)(?:authorization\s*:\s*)?(.+)\1
 _USER_AND_PASSWORD: Final = re.compile(r"(?:Basic +)?([^\s:]*:.*)", re.IGNORECASE)
 
 
-class _Connected(Exception):
-    """Cancels a request once its connection is established."""
-
-
 class HttpTransport:
     """The SinkTransport for `http`, `https`, `loki+…` and `otlp+…` sinks."""
 
@@ -70,15 +65,8 @@ class HttpTransport:
 
     def test_connection(self, timeout_s: float) -> None:
         """Connect as `deliver` does, including the proxy and TLS, but send no request. Raises OSError."""
-
-        def cancel() -> Content:
-            wait_for_refusal(self._client.connection)
-            raise _Connected
-
         try:
-            with suppress(_Connected):
-                tls = tls_options(self._sink)
-                self._client.request("POST", self._url, cancel, timeout_s=timeout_s, tls=tls)
+            self._client.test_connection(self._url, tls_options(self._sink), timeout_s, wait_for_refusal)
         except RequestError as error:
             raise _transport_error(error, timeout_s, "") from error.__cause__
 

@@ -9,7 +9,7 @@ fails or refuses the host, the request fails, as with curl: a proxy may be there
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from math import inf
 from time import monotonic
 from typing import Any, Final, NamedTuple
@@ -65,6 +65,10 @@ class _Origin(NamedTuple):
         return other == self or (other.host == self.host and (self.scheme, other.scheme) == ("http", "https"))
 
 
+class _Connected(Exception):
+    """Cancels a request once its connection is established."""
+
+
 class HttpClient:
     """Sends one request at a time. With `keep_alive`, it reuses the connection, and must be closed.
 
@@ -92,11 +96,6 @@ class HttpClient:
         self._connected_at = 0.0
         self._stage = Stage.LOOKUP
         self._proxy_name = ""  # for errors in the stage PROXY
-
-    @property
-    def connection(self) -> Any:
-        """The open socket, or None."""
-        return self._sock
 
     def request(
         self,
@@ -144,6 +143,18 @@ class HttpClient:
                 raise self._failure(f"no answer within {timeout_s:g} s", is_timeout=True) from None
             raise
         return response._replace(redirected_to=_Origin.of(parts).authority) if has_left_origin else response
+
+    def test_connection(
+        self, url: str, tls: TlsOptions, timeout_s: float, examine: Callable[[Any], None] = lambda sock: None
+    ) -> None:
+        """Connect as `request` does, and pass the socket to `examine`. Send nothing. Raises RequestError."""
+
+        def cancel() -> Content:
+            examine(self._sock)
+            raise _Connected
+
+        with suppress(_Connected):
+            self.request("POST", url, cancel, timeout_s=timeout_s, tls=tls)
 
     def close(self) -> None:
         """Close the connection, if one is open. The next request opens another."""
