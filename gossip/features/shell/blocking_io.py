@@ -19,6 +19,7 @@ from gevent.os import make_nonblocking, nb_read
 from gevent.selectors import GeventSelector
 
 from gossip.server.log.destinations import VerbatimDestination
+from gossip.server.log.queued_stream import ForwardingStream
 from gossip.server.log.worker_thread import WorkerThread
 
 _WAKEUP_BYTES = 512
@@ -70,14 +71,14 @@ def open_wakeup_pipe() -> Iterator[int]:
         os.close(writer)
 
 
-class TerminalWriter(io.RawIOBase):
+class TerminalWriter(ForwardingStream):
     """Writes to the descriptor of `stream`, in order, blocking only the greenlet that writes.
 
     A failed write is discarded and calls `on_failure`, because it means that the terminal is gone.
     """
 
     def __init__(self, stream: TextIO, on_failure: Callable[[], None]) -> None:
-        self.name = stream.fileno()
+        super().__init__(stream.fileno(), self._write)
         self._encoding = stream.encoding
         self._on_failure = on_failure
         self._destination = VerbatimDestination(self.name)
@@ -90,21 +91,11 @@ class TerminalWriter(io.RawIOBase):
         raw: Any = self
         return io.TextIOWrapper(raw, self._encoding, "replace", write_through=True)
 
-    def writable(self) -> bool:
-        return True
-
-    def fileno(self) -> int:
-        return self.name
-
-    def isatty(self) -> bool:
-        return os.isatty(self.name)
-
-    def write(self, data: Any, /) -> int:
+    def _write(self, data: bytes) -> None:
         """Write `data`. After `start_waiting`, wait for the terminal unless the writer is abandoned."""
-        writing = gevent.spawn(self._write_in_thread, bytes(data))
+        writing = gevent.spawn(self._write_in_thread, data)
         if self._is_waiting:
             gevent.wait([writing, self._abandoned], count=1)
-        return len(data)
 
     def start_waiting(self) -> None:
         """Make later writes wait. Earlier ones do not: creating a prompt writes, and cannot be cancelled."""

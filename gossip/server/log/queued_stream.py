@@ -7,7 +7,7 @@ node dead. These streams queue each write for a LogWriter's thread instead. A fu
 import io
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, redirect_stderr
 from typing import Any, TextIO
 
@@ -18,12 +18,12 @@ _QUEUED_WRITES_MAX = 1_000
 _DRAIN_S = 1.0
 
 
-class _QueuedBytes(io.RawIOBase):
-    """The bytes underneath a QueuedStream. Passes each write to `writer`."""
+class ForwardingStream(io.RawIOBase):
+    """The bytes underneath a text stream. Stands in for the descriptor `fd`, but writes through `forward`."""
 
-    def __init__(self, writer: LogWriter, fd: int) -> None:
+    def __init__(self, fd: int, forward: Callable[[bytes], None]) -> None:
         self.name = fd
-        self._writer = writer
+        self._forward = forward
 
     def writable(self) -> bool:
         return True
@@ -35,7 +35,7 @@ class _QueuedBytes(io.RawIOBase):
         return os.isatty(self.name)
 
     def write(self, data: Any, /) -> int:
-        self._writer.write(bytes(data))
+        self._forward(bytes(data))
         return len(data)
 
 
@@ -47,7 +47,7 @@ class QueuedStream(io.TextIOWrapper):
         self._drain_s = drain_s
         self._writer = LogWriter(VerbatimDestination(os.dup(fd)), _QUEUED_WRITES_MAX)
         self._writer.render_dropped = lambda count: f"gossipd: {count} messages were dropped\n".encode()
-        raw: Any = _QueuedBytes(self._writer, fd)
+        raw: Any = ForwardingStream(fd, self._writer.write)
         super().__init__(raw, stream.encoding, "backslashreplace", line_buffering=True)
 
     def drain(self) -> None:
