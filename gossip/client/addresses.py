@@ -126,8 +126,7 @@ def pick_free_address(ip: str) -> str:
     """Return `ip:port` with a port that is free now. The port is not reserved."""
     with _socket_for(ip) as sock:
         sock.bind((ip, 0))
-        port = sock.getsockname()[1]
-    return f"[{ip}]:{port}" if ":" in ip else f"{ip}:{port}"
+        return str(Address(ip, sock.getsockname()[1]))
 
 
 def can_bind(address: str) -> bool:

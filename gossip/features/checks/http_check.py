@@ -19,13 +19,12 @@ from gossip.common.config.urls import parse_url
 from gossip.common.util.exhaustion import exhausted_resource
 from gossip.server.api import CheckRemark
 from gossip.server.net.outbound.dial import lookup_or_recall
-from gossip.server.net.outbound.http_client import LOCATION_CHARS_MAX, HttpClient
+from gossip.server.net.outbound.http_client import DEFAULT_PORTS, LOCATION_CHARS_MAX, HttpClient
 from gossip.server.net.outbound.http_messages import Content, RequestError, Response, url_authorization
 from gossip.server.net.outbound.https import TlsOptions
 
 _REQUESTS_MAX: Final = 10
 _REDIRECTS: Final = (301, 302, 303, 307, 308)
-_DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 # Closing with unread data resets the connection, which servers log as an error.
 _BODY_BYTES: Final = 256 * 1024
 _LOOKUP_TIME_SHARE: Final = 0.05  # of the timeout; each redirect looks the name up again
@@ -104,7 +103,7 @@ class HttpCheck:
         try:
             target = urlsplit(urljoin(url.geturl(), location))
             host = target.netloc if "[" in target.netloc else unquote(target.netloc)  # it may be in UTF-8
-            target = parse_url(target._replace(netloc=host.rpartition("@")[2]).geturl(), _DEFAULT_PORTS, "")
+            target = parse_url(target._replace(netloc=host.rpartition("@")[2]).geturl(), DEFAULT_PORTS, "")
         except ValueError:
             return None
         return target if _find_address(target)[0] in (host for host, _ in self._own_addresses) else None
@@ -148,7 +147,7 @@ class HttpCheck:
         if check.server_name:  # the server chooses the virtual host by this header
             headers["Host"] = check.server_name
             if _find_address(url) not in self._own_addresses:
-                port = "" if origin in _DEFAULT_PORTS.items() else f":{origin[1]}"
+                port = "" if origin in DEFAULT_PORTS.items() else f":{origin[1]}"
                 headers["Host"] = check.server_name.removesuffix(f":{self._public.port}") + port
         # The user has said which certificate to expect only for the check's own URL. Behind a redirect
         # from http://127.0.0.1, it is for the public name, or self-signed.
@@ -182,4 +181,4 @@ def _find_address(url: SplitResult) -> tuple[str, tuple[str, int]]:
 
 def _find_origin(url: SplitResult) -> tuple[str, int]:
     """Return a URL's scheme and port."""
-    return url.scheme, url.port or _DEFAULT_PORTS[url.scheme]
+    return url.scheme, url.port or DEFAULT_PORTS[url.scheme]

@@ -11,13 +11,13 @@ from gossip.core.effects import ReplyStep
 from gossip.core.events import ClientRefused
 from gossip.core.node import Node
 from gossip.core.settings import LiveSettings
-from gossip.core.wire.address import Address, split_host_port
+from gossip.core.wire.address import Address
 from gossip.server.driver.handlers import now
 from gossip.server.driver.supervisor import Supervisor
 from gossip.server.log.daemon_events import AliasSkipped, ListenerExhausted
 from gossip.server.net.fast_path import FastPathListener
 from gossip.server.net.listener import Listener
-from gossip.server.net.server import open_listening_socket
+from gossip.server.net.server import open_listening_socket, parse_listen_address
 
 if TYPE_CHECKING:
     from gossip.server.net.tls.policy import TlsPolicy
@@ -41,8 +41,7 @@ class Listeners:
         self._settings = settings
         self._tls = tls
         self._on_stream = on_stream
-        host, self._port = split_host_port(settings.current.node.listen)
-        self._host = host.strip("[]")
+        self._host, self._port = parse_listen_address(settings.current.node.listen)
         self.by_address: dict[Address, Listener] = {}
         self._exhaustion_muted_until = 0.0
 

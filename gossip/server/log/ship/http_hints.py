@@ -16,10 +16,9 @@ from gossip.common.config.sinks import Sink, parse_sink
 from gossip.common.util.program import manual_page_reference
 from gossip.core.redaction import redact_secrets
 from gossip.core.sink_schemes import LOKI_PATH, OTLP_PATH, OTLP_PORT
+from gossip.server.log.ship.otlp import JSON, PROTOBUF
 
-_JSON: Final = "application/json"
 _JSON_LINES: Final = "application/x-ndjson"
-_PROTOBUF: Final = "application/x-protobuf"
 _GRPC_PORT: Final = 4317
 _USUAL_PATHS: Final = {"loki": LOKI_PATH, "otlp": OTLP_PATH}
 
@@ -115,11 +114,11 @@ def _suggest_format(sink: Sink, *, is_gzipped: bool) -> str:
     if sink.path.endswith(LOKI_PATH):
         return f"for Loki, use {format_url(change_format(sink, 'loki'))}"
     if sink.format == "otlp":
-        other = _JSON if sink.option("type") == _PROTOBUF else _PROTOBUF
+        other = JSON if sink.option("type") == PROTOBUF else PROTOBUF
         hint = f"if the receiver expects the other encoding, {advise_option(sink, f'type={other}')}"
     else:
         # The condition matters: with application/json, some collectors keep only a request's first event.
-        other = _JSON_LINES if sink.option("type") == _JSON else _JSON
+        other = _JSON_LINES if sink.option("type") == JSON else JSON
         hint = (
             f"look up the collector's URL in {manual_page_reference('LOGGING.md')}; "
             f"if the collector reads JSON lines under another type, {advise_option(sink, f'type={other}')}"

@@ -37,7 +37,7 @@ _CONNECTION_AGE_MAX_S: Final = 30.0  # then the name is looked up again, because
 _REQUESTS_MAX: Final = 8  # in a chain of redirects
 LOCATION_CHARS_MAX: Final = 8192  # `urlsplit` caches its arguments
 _REASON_CHARS_MAX: Final = 80
-_DEFAULT_PORTS: Final = {"http": 80, "https": 443}
+DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 _NO_CONTENT: Final = Content()
 _DEFAULT_TLS: Final = TlsOptions()
 
@@ -51,7 +51,7 @@ class _Origin(NamedTuple):
 
     @classmethod
     def of(cls, url: SplitResult) -> _Origin:
-        return cls(url.scheme, str(url.hostname), url.port or _DEFAULT_PORTS[url.scheme])
+        return cls(url.scheme, str(url.hostname), url.port or DEFAULT_PORTS[url.scheme])
 
     @property
     def authority(self) -> str:
@@ -185,7 +185,7 @@ class HttpClient:
             self._connect(origin, tls)
         body, content_headers = content() if callable(content) else content
         headers = {
-            "Host": origin.authority.removesuffix(f":{_DEFAULT_PORTS[origin.scheme]}"),
+            "Host": origin.authority.removesuffix(f":{DEFAULT_PORTS[origin.scheme]}"),
             "User-Agent": "gossipd",
             **({} if self._keep_alive else {"Connection": "close"}),
             **url_authorization(url),
