@@ -32,11 +32,12 @@ class LocalLag:
 
     def __init__(self) -> None:
         self.cluster_size = 1  # including the nodes that wait to be verified
-        self.peak_delay_s = 0.0  # a decaying maximum of `delay_s`
+        self.peak_delay_s = 0.0  # a decaying maximum of `delay_s`, until all timers of a half-life are on time
         self.slow_at = -inf  # when a timer last fired so late that peers may notice
         self.stalled_at = -inf  # when one last fired so late that this node's measurements are void
         self._lags: deque[float] = deque([0.0] * _SAMPLES, maxlen=_SAMPLES)
         self._last_timer_at = -inf
+        self._late_at = -inf  # when a timer last fired late enough to add to the allowance
 
     def observe(self, late_s: float, now: float) -> Stall:
         """Record how late a timer fired, and return whether the process had stalled."""
@@ -45,6 +46,10 @@ class LocalLag:
             self._lags.append(late_s)
         half_life_s = min(_MAX_HALF_LIFE_S, max(_MIN_HALF_LIFE_S, _HALF_LIFE_PER_NODE_S * self.cluster_size))
         decay = 0.5 ** ((now - self._last_timer_at) / half_life_s)
+        if _WAITS_PER_REQUEST * late_s > _HARMLESS_DELAY_S:
+            self._late_at = now
+        if now > self._late_at + half_life_s:
+            decay = 0.0  # the overload is over; by decay alone, a start of 40 nodes would count for 25 s
         self.peak_delay_s = max(self.delay_s, decay * self.peak_delay_s)
         self._last_timer_at = now
         if late_s >= _SLOW_S:

@@ -43,7 +43,6 @@ ROWS = (
     Row("site", "a second site 200 ms away, encrypted", scenarios.distant_site, (60,)),
     Row("link", "one link between two hosts is broken", scenarios.one_broken_link, (30,), for_serf=False),
     Row("freeze", "a process freezes", scenarios.frozen_process, (10,), runs=5),
-    # The minute lets the nodes forget the lag of starting together on shared cores. "freeze" includes it.
     Row("quarter", "a quarter freezes after a quiet minute", scenarios.frozen_quarter, (60,), runs=5),
     Row("offline", "a host is offline for 60 s", scenarios.offline_host, (60,)),
     Row("loss", "one host loses 20% of its packets in both directions", scenarios.lossy_host, (120,)),

@@ -234,12 +234,13 @@ def test_a_member_that_keeps_refuting_is_flapping_unless_this_host_is_overloaded
     proof, is_overloaded, is_flapping
 ):
     world = Prober()
-    world.node.membership.detector.lag.peak_delay_s = 1.0 if is_overloaded else 0.0
     for _ in range(5):
         world.connect_and_reply(A, world.record(A))
         world.node.connect(A, world.now)
         world.fail(A, TIMED_OUT)
-        world.mono += 15.0
+        for _ in range(5):
+            world.mono += 3.0
+            world.node.membership.detector.lag.observe(0.2 if is_overloaded else 0.0, world.mono)
         world.prove(proof)
     assert (world.node.views.member(A, world.now).flapping_s is not None) is is_flapping
 

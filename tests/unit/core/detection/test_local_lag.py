@@ -21,6 +21,19 @@ def test_the_allowance_needs_repeated_lag_and_is_bounded_and_fades():
     assert lag.allowance_s == 0
 
 
+@pytest.mark.parametrize(("every_fifth_late_s", "is_overloaded"), [(0.001, False), (0.05, True)])
+def test_an_overload_ends_when_all_timers_of_a_half_life_are_on_time(every_fifth_late_s, is_overloaded):
+    lag = LocalLag()
+    lag.cluster_size = 40  # a half-life of 8 s
+    for second in range(5):
+        lag.observe(0.25, second)
+    for second in range(5, 13):
+        lag.observe(0.001 if second % 5 else every_fifth_late_s, second)
+    assert lag.is_overloaded
+    lag.observe(0.001, 13)
+    assert lag.is_overloaded is is_overloaded
+
+
 @pytest.mark.parametrize(
     ("late_s", "nodes", "allowance_s"), [(0.025, 100, 0), (0.05, 20, 1), (0.05, 100, 5), (0.05, 1000, 10)]
 )
