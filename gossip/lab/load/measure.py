@@ -5,6 +5,7 @@ first bytes before it answers or refuses a silent client. A short test may end s
 is compared with a request that the node need not wait for.
 """
 
+import os
 import pickle
 import sys
 from collections import Counter
@@ -134,10 +135,10 @@ def _run_workers(jobs: Sequence[WorkerJob], tallies: list[Tally], interrupted: E
             tallies[index] = latest
 
     try:
-        processes.extend(_start_worker() for _ in jobs)
+        barrier = _start_workers(len(jobs), processes)
         for index, process in enumerate(processes):
             with suppress(BrokenPipeError):  # the reader reports a dead worker
-                process.stdin.write(pickle.dumps(jobs[index]))
+                process.stdin.write(pickle.dumps(jobs[index]._replace(barrier=barrier)))
                 process.stdin.flush()
             readers.append(gevent.spawn(read, index))
         done = gevent.spawn(gevent.joinall, readers, raise_error=True)
@@ -155,17 +156,24 @@ def _run_workers(jobs: Sequence[WorkerJob], tallies: list[Tally], interrupted: E
             process.stdout.close()
 
 
-def _start_worker() -> subprocess.Popen:
+def _start_workers(count: int, processes: list[subprocess.Popen]) -> tuple[int, int]:
+    """Append `count` workers to `processes`, and return the ends of a pipe that only they have open."""
     try:
-        return subprocess.Popen(
-            [sys.executable, "-c", "from gossip.lab.load.worker import run_worker; run_worker()"],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            cwd=GOSSIPD_SCRIPT.parent,
-            start_new_session=True,  # Ctrl-C reaches only this process, which stops the workers
-        )
+        barrier = os.pipe()
+        with open(barrier[0], "rb"), open(barrier[1], "wb"):  # closes this process's copies
+            for _ in range(count):
+                process = subprocess.Popen(
+                    [sys.executable, "-c", "from gossip.lab.load.worker import run_worker; run_worker()"],
+                    stdin=subprocess.PIPE,
+                    stdout=subprocess.PIPE,
+                    pass_fds=barrier,
+                    cwd=GOSSIPD_SCRIPT.parent,
+                    start_new_session=True,  # Ctrl-C reaches only this process, which stops the workers
+                )
+                processes.append(process)
     except OSError as error:
         raise TargetError(f"cannot start a client process ({error.strerror}); lower --processes") from None
+    return barrier
 
 
 def _draw_progress(line: ProgressLine, options: LoadOptions, tallies: Sequence[Tally]) -> None:

@@ -42,6 +42,17 @@ class WorkerJob(NamedTuple):
     target: Address
     shard: tuple[int, int]
     pid: int | None  # of the target, if it is known
+    barrier: tuple[int, int] | None = None  # the read and write ends of a pipe that all workers have open
+
+    def await_other_workers(self) -> None:
+        """Wait until every worker has called this or has exited, which gives EOF on `barrier`.
+
+        Otherwise one slow reply in a warm-up would delay only its own worker. Two workers could then send
+        310 pulls/s each, one after the other, and report 620 for a node that can answer only 500.
+        """
+        if self.barrier is not None:
+            os.close(self.barrier[1])
+            socket.wait_read(self.barrier[0])
 
 
 class PullSchedule:
@@ -122,6 +133,7 @@ class Worker:
     def __init__(self, job: WorkerJob) -> None:
         self._options = job.options
         self._shard = job.shard
+        self._await_other_workers = job.await_other_workers
         self.load = LoadContext(job.target, self._options.timeout_s, Random(), self._options.tls)
         self._stopped = gevent.spawn(socket.wait_read, sys.stdin.fileno())  # finishes at EOF
         self._pid = job.pid
@@ -151,6 +163,7 @@ class Worker:
             self._warm_up_closed_loop()
         else:
             self.run(PullSchedule(monotonic(), None, options.warmup_s, options.rate, self._shard))
+            self._await_other_workers()
         self.load.tally = Tally()
         for kind in self._pulling.values():
             self.load.tally.count_start(kind)
@@ -164,6 +177,7 @@ class Worker:
             gevent.wait([self._warmed, self._stopped], _hang_limit_s(self.load.tally), count=1)
         self._pool.kill(self._warming)  # `run` replaces them
         self._warming.clear()
+        self._await_other_workers()
         # Read the replies that have already arrived. The test would count them without the node's work.
         self._may_pull.clear()
         gevent.spawn(gevent.idle).join(GRACE_S)
@@ -359,6 +373,8 @@ def run_worker() -> None:
     job: WorkerJob = pickle.load(sys.stdin.buffer)
     options = job.options
     gc.disable()  # the clients create no reference cycles, and a collection would stall them all
+    if not options.warmup_s:
+        job.await_other_workers()
     worker = Worker(job)
     gevent.sleep(0)  # the misbehaving clients start before any pull is due
     if options.warmup_s:

@@ -1,14 +1,18 @@
 """The schedule of a worker's pulls, and the outcome that each pull gets."""
 
+import io
 import os
+import pickle
 import sys
 import time
 from collections import Counter
 from itertools import count, islice
 from time import monotonic
+from types import SimpleNamespace
 
 import gevent
 import pytest
+from gevent import socket
 from gevent.event import AsyncResult, Event
 from gevent.lock import Semaphore
 
@@ -168,6 +172,43 @@ def test_the_clients_of_a_closed_loop_start_in_the_warm_up_and_keep_pulling(run_
     tally = run_worker("--clients", "50", "--warmup-s", "0.001", "--pulls", "200")
     assert len(tallies_at_start) == 50 and not any(each is tally for each in tallies_at_start.values())
     assert (tally.connections.total(), tally.pulls, tally.unfinished) == (200, 200, 0)
+
+
+@pytest.mark.parametrize(
+    ("args", "pulls_meanwhile"),
+    [("", 0), ("--rate 1000", 0), ("--rate 1000 --warmup-s 0.001", 0), ("--warmup-s 0.001", 100)],
+)
+def test_the_measurement_begins_only_when_the_other_workers_are_ready(args, pulls_meanwhile, monkeypatch):
+    """Workers that are measured one after the other would add up to a rate that the node never got."""
+    pulls = []
+    reports = []
+    monkeypatch.setitem(PULLING_CLIENTS, "honest", lambda _: pulls.append(gevent.sleep(0.0001)))
+    monkeypatch.setattr(LoadContext, "exchange", lambda *_: b"")
+    monkeypatch.setattr(worker, "_write_tally", reports.append)
+    monkeypatch.setattr(worker, "_HANGS_S", 600.0)
+    monkeypatch.setattr(worker, "gc", SimpleNamespace(disable=lambda: None))
+    # The two halves of the barrier are separate pipes here, so that the test sees this worker arrive.
+    has_arrived, arrive = os.pipe()
+    have_others_arrived, others_arrive = os.pipe()
+    stdin, parent = os.pipe()
+    options = parse_options(["127.0.0.1:5001", "--clients", "2", "--pulls", "5", *args.split()])
+    job = WorkerJob(options, options.target, (0, 2), None, (have_others_arrived, arrive))
+    monkeypatch.setattr(
+        sys, "stdin", SimpleNamespace(buffer=io.BytesIO(pickle.dumps(job)), fileno=lambda: stdin)
+    )
+    with open(has_arrived), open(have_others_arrived), open(stdin):
+        with open(parent, "w"):
+            with open(others_arrive, "w"):
+                running = gevent.spawn(worker.run_worker)
+                socket.wait_read(has_arrived, timeout=60)
+                wanted = len(pulls) + pulls_meanwhile
+                wait_until(lambda: len(pulls) >= wanted, "a closed loop to keep up its load")
+                gevent.idle()
+                has_begun_early = bool(reports)
+            running.get()
+        gevent.idle()  # the worker stops watching standard input
+    assert not has_begun_early
+    assert (reports[-1].connections.total(), reports[-1].pulls) == (5, 5)
 
 
 def test_a_pull_that_hangs_in_the_warm_up_neither_counts_nor_blocks_its_client(run_worker, monkeypatch):
