@@ -19,7 +19,7 @@
 # make soak   ten minutes of mixed load on five nodes; fails on data loss, crashes or leaks (ARGS is passed on)
 # make docs   regenerate the reference pages in docs/ and config/events.schema.json
 # make manifest  list the files that packages take, after `git add` or `git rm` in gossip/, config/ or docs/
-# make bench  relative cost of the listener, core, library, log shipping and an idle node (twenty minutes; needs a C compiler)
+# make bench  relative cost of the listener, core, library, log shipping and an idle node (half an hour; needs a C compiler)
 # make figures  check the protocol's performance targets in full-size simulations (over an hour; ARGS="--scale 0.1" is faster)
 # make churn  simulate a week of autoscaling; fails unless memory, requests and the log level off (long; ARGS="--days 3 --per-day 200")
 # make scorecard  simulate every attack with several shares of liars; writes the worst results to docs/internals/ATTACKS.md (long; ARGS="--nodes 20")

@@ -8,7 +8,7 @@ import json
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from importlib.util import find_spec
 from statistics import fmean, quantiles
@@ -18,10 +18,19 @@ from gossip.client.subprocesses import GOSSIPD_SCRIPT, gossipd_command, last_lin
 from gossip.common.util.terminal import print_lines
 from gossip.lab.load.target import HOST, free_ports
 from tools.bench.known_server import CAPACITY, DELAYS_S, PAUSE_S, SLOW_CAPACITY, SLOW_S, USUAL_S
-from tools.bench.rows import BenchRow, Formatter, format_misses, format_ms, format_table, row_with_baseline
+from tools.bench.rows import (
+    BenchRow,
+    Formatter,
+    alternate,
+    format_misses,
+    format_ms,
+    format_table,
+    row_with_baseline,
+)
 from tools.bench.servers import BenchError, run_helper_process
 
 _LOCUSTFILE = GOSSIPD_SCRIPT.parent / "gossip" / "lab" / "load" / "locustfile.py"
+_ROUNDS = 3
 _RATE = 200
 _FEW_CLIENTS = 20  # the rate keeps about five busy
 _MANY_CLIENTS = 10_000
@@ -53,51 +62,53 @@ class _Reading(NamedTuple):
 _TRUTH = _Reading(USUAL_S, SLOW_S, _FEW_CLIENTS / fmean(DELAYS_S))  # a closed loop's rate, by Little's law
 
 
-def measure(for_s: int = 5, many_clients: int = _MANY_CLIENTS) -> list[BenchRow]:
+def measure(for_s: int = 5, many_clients: int = _MANY_CLIENTS, rounds: int = _ROUNDS) -> list[BenchRow]:
     """Read the latency in an open and a closed loop, each for `for_s`. Raise BenchError without Locust."""
     if find_spec("locust") is None:
         raise BenchError("the calibration needs Locust; `make bench` installs it")
-    rows = []
     with _run_known_server("delay") as address:
-        for clients in (_FEW_CLIENTS, many_clients):
-            reading = _read_with_load(address, for_s, f"--rate={_RATE}", f"--clients={clients}")
-            rows += _compare_latencies(f"`load --rate {_RATE}` with {clients:,} clients", reading)
-        closed_loops = {
-            "`load`": _read_with_load(address, for_s, f"--clients={_FEW_CLIENTS}"),
-            "Locust": _read_with_locust(address, for_s),
-        }
-    for tool, reading in closed_loops.items():
+        with_few, with_many, closed_loop, locust = alternate(
+            rounds,
+            lambda: _read_with_load(address, for_s, f"--rate={_RATE}", f"--clients={_FEW_CLIENTS}"),
+            lambda: _read_with_load(address, for_s, f"--rate={_RATE}", f"--clients={many_clients}"),
+            lambda: _read_with_load(address, for_s, f"--clients={_FEW_CLIENTS}"),
+            lambda: _read_with_locust(address, for_s),
+        )
+    rows = []
+    for clients, readings in ((_FEW_CLIENTS, with_few), (many_clients, with_many)):
+        rows += _compare_latencies(f"`load --rate {_RATE}` with {clients:,} clients", readings)
+    for tool, readings in (("`load`", closed_loop), ("Locust", locust)):
         label = f"{tool} in a closed loop of {_FEW_CLIENTS} clients"
-        rows += _compare_latencies(label, reading)
-        rows.append(_compare(f"rate read by {label}", reading.pulls_per_s, _TRUTH.pulls_per_s, _format_rate))
+        rows += _compare_latencies(label, readings)
+        rates = [each.pulls_per_s for each in readings]
+        rows.append(_compare(f"rate read by {label}", rates, _TRUTH.pulls_per_s, _format_rate))
     return rows
 
 
-def measure_ramp(step_s: float | None = None, behaviour: str = "capacity") -> BenchRow:
+def measure_ramp(step_s: float | None = None, behaviour: str = "capacity", rounds: int = _ROUNDS) -> BenchRow:
     """Compare the result of a ramp with the server's capacity."""
     steps = [f"--duration-s={step_s}"] if step_s else []
     with _run_known_server(behaviour) as address:
-        found = _run_load(address, "--ramp", *steps)["kept_up_with"]
+        found = [_run_load(address, "--ramp", *steps)["kept_up_with"] for _ in range(rounds)]
     return _compare(
         f"{behaviour} server read by `load --ramp`", found, CAPACITY, _format_rate, _RAMP_TOLERANCE
     )
 
 
-def measure_faulty_servers() -> list[BenchRow]:
+def measure_faulty_servers(rounds: int = _ROUNDS) -> list[BenchRow]:
     """Compare rates and exit statuses with the truth, for servers that mislead a load tester."""
-    rows = [measure_ramp(behaviour="capacity-and-tail")]
+    rows = [measure_ramp(behaviour="capacity-and-tail", rounds=rounds)]
     for behaviour, truth in (("tail", 100.0), ("slow", SLOW_CAPACITY)):
         with _run_known_server(behaviour) as address:
-            found = _run_load(address, "--rate=100", "--duration-s=3")["pulls_per_s"]
+            found = [_run_load(address, "--rate=100", "--duration-s=3")["pulls_per_s"] for _ in range(rounds)]
         rows.append(_compare(f"{behaviour} server read by `load --rate 100`", found, truth, _format_rate))
     for behaviour, tool, options, right in _VERDICTS:
-        with _run_known_server(behaviour) as address:
-            command = gossipd_command("load", address) if tool == "load" else _locust_command(address)
-            status = subprocess.run([*command, *options.split()], capture_output=True, check=False).returncode
+        statuses = [_read_exit_status(behaviour, tool, options) for _ in range(rounds)]
         label = f"{behaviour} server judged by `{tool} {options}`"
-        rows.append(
-            BenchRow(label, f"status {status}", f"{right} in truth", (float(status == right),), 0, "±")
-        )
+        measured = f"status {', '.join(map(str, statuses))}"
+        # One ratio for all rounds, because a median would forgive a wrong status now and then.
+        share_right = statuses.count(right) / rounds
+        rows.append(BenchRow(label, measured, f"{right} in truth", (share_right,), 0, "±"))
     return rows
 
 
@@ -105,17 +116,24 @@ def measure_all() -> list[BenchRow]:
     return [*measure(), measure_ramp(), *measure_faulty_servers()]
 
 
-def _compare_latencies(label: str, reading: _Reading) -> list[BenchRow]:
+def _read_exit_status(behaviour: str, tool: str, options: str) -> int:
+    """Run `load` or Locust against a new server, which has no backlog from an earlier round."""
+    with _run_known_server(behaviour) as address:
+        command = gossipd_command("load", address) if tool == "load" else _locust_command(address)
+        return subprocess.run([*command, *options.split()], capture_output=True, check=False).returncode
+
+
+def _compare_latencies(label: str, readings: Sequence[_Reading]) -> list[BenchRow]:
     return [
-        _compare(f"p50 read by {label}", reading.p50_s, _TRUTH.p50_s, format_ms),
-        _compare(f"p99 read by {label}", reading.p99_s, _TRUTH.p99_s, format_ms),
+        _compare(f"p50 read by {label}", [each.p50_s for each in readings], _TRUTH.p50_s, format_ms),
+        _compare(f"p99 read by {label}", [each.p99_s for each in readings], _TRUTH.p99_s, format_ms),
     ]
 
 
 def _compare(
-    label: str, found: float, truth: float, formatter: Formatter, tolerance: float = _TOLERANCE
+    label: str, found: Sequence[float], truth: float, formatter: Formatter, tolerance: float = _TOLERANCE
 ) -> BenchRow:
-    return row_with_baseline(label, [found], [truth], formatter, "in truth", tolerance, sign="±")
+    return row_with_baseline(label, found, [truth] * len(found), formatter, "in truth", tolerance, sign="±")
 
 
 @contextmanager

@@ -6,7 +6,9 @@ the CPU time of the whole process, which for a drain includes a snapshot. The se
 """
 
 import shutil
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import partial
 from itertools import pairwise
 from statistics import median
 from time import monotonic, time
@@ -19,7 +21,7 @@ from gossip.common.util.system import raise_open_files_limit
 from gossip.lab.load.target import synthetic_members
 from gossip.lab.load.usage import read_cpu_s
 from tools.bench.discovery_servers import DiscoveryServer, ServiceFleet, run_consul, run_gossipd, wait_until
-from tools.bench.rows import BenchRow, for_manual, format_ms, format_table, row_with_baseline
+from tools.bench.rows import BenchRow, alternate, for_manual, format_ms, format_table, row_with_baseline
 from tools.bench.servers import run_in_new_process
 
 type _Request = Callable[[DiscoveryServer], object]
@@ -65,10 +67,12 @@ def _compare_clusters(size: int, rounds: int) -> list[BenchRow]:
                     rows.append(
                         row_with_baseline(label, costs, baseline, format_ms, _ALONE, _ANSWER_RATIO_MAX)
                     )
-        baseline, baseline_delays = _measure_drains(alone, small, rounds)
-        costs, delays = _measure_drains(crowded, large, rounds)
+        with _watch_services(alone, small) as drain_alone, _watch_services(crowded, large) as drain_crowded:
+            drains_alone, drains_crowded = alternate(rounds, drain_alone, drain_crowded)
+    baseline_costs, baseline_delays = zip(*drains_alone, strict=True)
+    drain_costs, delays = zip(*drains_crowded, strict=True)
     label = f"CPU time for a drain in a service of {size} instances, {crowd} with 50 watched services"
-    drain = row_with_baseline(label, costs, baseline, format_ms, _ALONE, _DRAIN_RATIO_MAX)
+    drain = row_with_baseline(label, drain_costs, baseline_costs, format_ms, _ALONE, _DRAIN_RATIO_MAX)
     delay = row_with_baseline("time until a watcher sees a drain", delays, baseline_delays, format_ms, _ALONE)
     return [*rows, drain, for_manual(delay)]
 
@@ -91,21 +95,24 @@ def _measure_requests(
 
     A mean would also count bursts of unrelated work, above all the retries of fresh tombstones.
     """
-    costs: dict[DiscoveryServer, list[float]] = {server: [] for server in servers}
-    for server in [*servers] * rounds:
+
+    def measure_batch(server: DiscoveryServer) -> float:
         request(server)
         readings = [read_cpu_s(server.pid)]
         for _ in range(_BATCH):
             request(server)
             readings.append(read_cpu_s(server.pid))
-        costs[server].append(median(after - before for before, after in pairwise(readings)))
-    return [*costs.values()]
+        return median(after - before for before, after in pairwise(readings))
+
+    return alternate(rounds, *(partial(measure_batch, server) for server in servers))
 
 
-def _measure_drains(
-    node: DiscoveryServer, fleet: ServiceFleet, rounds: int
-) -> tuple[list[float], list[float]]:
-    """Watch every service, and drain instances of s0. Return each drain's CPU seconds, and its delay."""
+@contextmanager
+def _watch_services(
+    node: DiscoveryServer, fleet: ServiceFleet
+) -> Iterator[Callable[[], tuple[float, float]]]:
+    """Watch every service. Yield a function that drains an instance of s0, and returns its cost and delay."""
+    instances = iter(fleet.members)
     answered_at: dict[str, Queue] = {name: Queue() for name in fleet.services}
 
     def watch(service: str) -> None:
@@ -114,21 +121,22 @@ def _measure_drains(
             index, _ = node.fetch(f"/v1/health/service/{service}?passing&index={index}")
             answered_at[service].put(monotonic())
 
-    watchers = [gevent.spawn(watch, name) for name in fleet.services]
-    for times in answered_at.values():
-        times.get(timeout=60)
-    gevent.sleep(_DRAIN_WINDOW_S)
-    costs = []
-    delays = []
-    for member in fleet.members[:rounds]:
+    def drain() -> tuple[float, float]:
         before = read_cpu_s(node.pid)
         began = monotonic()
-        fleet.drain(member)
-        delays.append(answered_at["s0"].get(timeout=60) - began)
+        fleet.drain(next(instances))
+        delay_s = answered_at["s0"].get(timeout=60) - began
         gevent.sleep(_DRAIN_WINDOW_S)
-        costs.append(read_cpu_s(node.pid) - before)
-    gevent.killall(watchers)
-    return costs, delays
+        return read_cpu_s(node.pid) - before, delay_s
+
+    watchers = [gevent.spawn(watch, name) for name in fleet.services]
+    try:
+        for times in answered_at.values():
+            times.get(timeout=60)
+        gevent.sleep(_DRAIN_WINDOW_S)
+        yield drain
+    finally:
+        gevent.killall(watchers)
 
 
 if __name__ == "__main__":

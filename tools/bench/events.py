@@ -38,6 +38,7 @@ from gossip.server.log.logger import EventLog, create_event_log
 from gossip.server.log.router import open_log_router
 from tools.bench.rows import (
     BenchRow,
+    alternate,
     for_manual,
     format_core_share,
     format_us,
@@ -125,13 +126,12 @@ def _measure_omitting() -> list[BenchRow]:
     """Compare the events that produce no line with one that does."""
     logs = create_event_log(_NullOutput(), LogSettings())
     emit = logs.bind(_NODE).emit
-    rendered = []
-    repeated = []
-    skipped = []
-    for _ in range(_ROUNDS):
-        rendered.append(_time_calls(partial(emit, _FINISHED)))
-        repeated.append(_time_calls(partial(emit, _FAILED)))
-        skipped.append(_time_calls(partial(emit, _RESTAMPED), _SKIPPED_PER_ROUND))
+    rendered, repeated, skipped = alternate(
+        _ROUNDS,
+        lambda: _time_calls(partial(emit, _FINISHED)),
+        lambda: _time_calls(partial(emit, _FAILED)),
+        lambda: _time_calls(partial(emit, _RESTAMPED), _SKIPPED_PER_ROUND),
+    )
     logs.close()
     baseline = "to render an event"
     return [
@@ -146,11 +146,11 @@ def _measure_omitting() -> list[BenchRow]:
 def _measure_counting() -> BenchRow:
     count = EventMetrics(lambda: 1_700_000_003.5).handle_event
     emit = EventLog(_NullOutput(), "debug").bind(_NODE).emit
-    counted = []
-    rendered = []
-    for _ in range(_ROUNDS):
-        counted.append(mean(_time_calls(partial(count, event)) for event in _SAMPLE_EVENTS))
-        rendered.append(mean(_time_calls(partial(emit, event)) for event in _SAMPLE_EVENTS))
+    counted, rendered = alternate(
+        _ROUNDS,
+        lambda: mean(_time_calls(partial(count, event)) for event in _SAMPLE_EVENTS),
+        lambda: mean(_time_calls(partial(emit, event)) for event in _SAMPLE_EVENTS),
+    )
     label = "CPU time to count an event for /metrics"
     return row_with_baseline(label, counted, rendered, format_us, "to render it", _COUNTED_SHARE)
 
@@ -173,30 +173,37 @@ _DRAIN_TIMEOUT_S = 30.0  # a TCP sink confirms its last events after 8 s
 _POLL_S = 0.05
 
 
-def measure_shipping(directory: Path) -> list[BenchRow]:
+def measure_shipping(directory: Path, rounds: int = 3, for_s: float = _DURATION_S) -> list[BenchRow]:
     """Measure a node's CPU share while it logs to a file, to syslog over TCP, and over HTTP."""
+
+    def make_directory() -> Path:
+        """Return an empty directory, so that no round finds the files of an earlier one."""
+        return Path(tempfile.mkdtemp(dir=directory))
+
+    def measure_sink(url: str) -> float:
+        return measure_cpu_share(f"log.sinks={url}", f"log.spool_dir={make_directory()}", for_s=for_s)
+
+    with run_collector() as (tcp_port, http_port):
+        bare, into_file, over_tcp, over_http = alternate(
+            rounds,
+            lambda: run_in_new_process(_run_bare_logger, for_s, make_directory() / "bare.jsonl"),
+            lambda: measure_cpu_share(f"log.file={make_directory() / 'events.jsonl'}", for_s=for_s),
+            lambda: measure_sink(f"syslog+tcp://{HOST}:{tcp_port}"),
+            lambda: measure_sink(f"http://{HOST}:{http_port}/in"),
+        )
     label = f"CPU of a node that logs {_RATE:,} events per second"
-    with run_collector() as (tcp, http):
-        bare = [run_in_new_process(_run_bare_logger, _DURATION_S, directory / "bare.jsonl")]
-        into_file = [measure_cpu_share(f"log.file={directory / 'events.jsonl'}")]
+
+    def compare_sink(kind: str, shipped: Sequence[float]) -> BenchRow:
+        name = f"{label} to a collector ({kind})"
+        return row_with_baseline(name, shipped, into_file, format_core_share, "to a file", _SHIPPED_RATIO)
+
+    return [
         # No target: the node wakes a thread for every few events, so that a stalled disk cannot stop gossip.
         # Bare structlog blocks instead, and runs no node.
-        rows = [
-            row_with_baseline(f"{label} to a file", into_file, bare, format_core_share, "for bare structlog")
-        ]
-        for sink in (f"syslog+tcp://{HOST}:{tcp}", f"http://{HOST}:{http}/in"):
-            kind = sink.partition(":")[0]
-            shipped = [measure_cpu_share(f"log.sinks={sink}", f"log.spool_dir={directory / kind}")]
-            row = row_with_baseline(
-                f"{label} to a collector ({kind})",
-                shipped,
-                into_file,
-                format_core_share,
-                "to a file",
-                _SHIPPED_RATIO,
-            )
-            rows.append(for_manual(row) if kind == "http" else row)
-    return rows
+        row_with_baseline(f"{label} to a file", into_file, bare, format_core_share, "for bare structlog"),
+        compare_sink("syslog+tcp", over_tcp),
+        for_manual(compare_sink("http", over_http)),
+    ]
 
 
 def measure_cpu_share(*sets: str, for_s: float = 0.0) -> float:

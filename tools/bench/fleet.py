@@ -11,6 +11,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from random import Random
 from time import monotonic, process_time, sleep, time
@@ -33,6 +34,7 @@ from gossip.server.net.server import open_listening_socket
 from tools.bench.idle import read_rss_mib
 from tools.bench.rows import (
     BenchRow,
+    alternate,
     for_manual,
     format_core_share,
     format_ms,
@@ -54,7 +56,10 @@ def measure(directory: Path, for_s: float = 60.0, pairs: int = 3) -> list[BenchR
     subject = f"a node with {_MEMBERS:,} members"
     release = f"in release {BASELINE_VERSION}"
     baseline = unpack_baseline(directory)
-    busy, _ = _measure_nodes([GOSSIPD_SCRIPT, baseline], _RECORDS_PER_S, for_s / 3)
+    busy = []
+    for _pair in range(pairs):  # one pair at a time, or the busy nodes would compete for the cores
+        shares, _ = _measure_nodes([GOSSIPD_SCRIPT, baseline], _RECORDS_PER_S, for_s / 3)
+        busy += shares
     idle, rss_mib = _measure_nodes([GOSSIPD_SCRIPT, baseline] * pairs, 0, for_s)
     busy_label = f"CPU of {subject} that receives {_RECORDS_PER_S} updates per second"
     return [
@@ -88,7 +93,7 @@ def _measure_nodes(
 # How long the event loop stalls while a client reads 10,000 members.
 
 _READ_MEMBERS = 10_000
-_READ_REPEATS = 3
+_READ_REPEATS = 5
 _STALL_RATIO_MAX = 0.4  # a longer pause means that some pass over all members is not time-sliced
 _TICK_S = 0.001
 _POLL_S = 0.01
@@ -123,17 +128,14 @@ def measure_stalls() -> list[BenchRow]:
         readers["/sd"] = lambda: _fetch_page(http, f"/sd?absent{monotonic()}=")
         with spawn_node(_READ_MEMBERS, 1, settings, signed=True, command=command, control=control):
             members = json.loads(_run_command(control, "members --json"))
-            return [
-                row_with_baseline(
-                    label=f"longest pause of a node while it answers {label} with {_READ_MEMBERS:,} members",
-                    samples=[_longest_stall_s(path, read) for _ in range(_READ_REPEATS)],
-                    baseline=[measure_cpu_s(json.dumps, members) for _ in range(_READ_REPEATS)],
-                    formatter=format_ms,
-                    baseline_name="for `json.dumps` of all members",
-                    target=_STALL_RATIO_MAX,
-                )
-                for label, read in readers.items()
-            ]
+            dump_all = partial(measure_cpu_s, json.dumps, members)
+            rows = []
+            for what, read in readers.items():
+                stalls, dumps = alternate(_READ_REPEATS, partial(_longest_stall_s, path, read), dump_all)
+                label = f"longest pause of a node while it answers {what} with {_READ_MEMBERS:,} members"
+                baseline = "for `json.dumps` of all members"
+                rows.append(row_with_baseline(label, stalls, dumps, format_ms, baseline, _STALL_RATIO_MAX))
+            return rows
 
 
 def _longest_stall_s(path: Path, read: Callable[[], object]) -> float:

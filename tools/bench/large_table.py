@@ -6,7 +6,6 @@ from collections import deque
 from collections.abc import Sequence
 from itertools import islice
 from random import Random
-from statistics import median
 from time import process_time
 
 from msgspec.structs import replace
@@ -32,6 +31,7 @@ _DIFFERENCES = 3
 _NOW = 1_700_000_000
 _OWN = Address("127.0.0.1", 5001)
 _RSS_MEMBERS = 20_000
+_RSS_ROUNDS = 3
 _RECORDS_PER_REPLY = 500
 _ROUNDS_MAX = 2000
 _MERGE_RATIO_MAX = 2.5  # known lines are only looked up; parsing them would cost many times as much
@@ -52,8 +52,9 @@ def measure() -> list[BenchRow]:
         label = f"CPU time to merge a Pygossip table of {_MEMBERS:,} members, {kind}"
         rows.append(row_with_baseline(label, spent, floor, format_ms, "to find new lines", _MERGE_RATIO_MAX))
     label = f"memory per member, in a cluster of {_RSS_MEMBERS:,}"
-    memory = row_without_target(label, [run_in_new_process(_rss_per_member) / 1024], "{:.1f} KiB".format)
-    return [*rows, _measure_anti_entropy(), for_manual(memory)]
+    sizes_kib = [run_in_new_process(_rss_per_member) / 1024 for _ in range(_RSS_ROUNDS)]
+    memory = row_without_target(label, sizes_kib, "{:.1f} KiB".format)
+    return [*rows, *_measure_anti_entropy(), for_manual(memory)]
 
 
 def _make_node(address: Address, members: Sequence[PersistedMember]) -> Node:
@@ -96,13 +97,13 @@ def _time_legacy_pull(node: Node, changed: int, number: int) -> float:
     return process_time() - began
 
 
-def _measure_anti_entropy() -> BenchRow:
+def _measure_anti_entropy() -> list[BenchRow]:
     """Measure the size and the CPU time, at both ends, of an exchange in which a few records differ."""
     members = synthetic_members(_MEMBERS, _NOW)
     persisted = [PersistedMember(entry, synthetic_record(entry), "bench") for entry in members]
     spent = []
-    size = 0
-    legacy_size = 1
+    sizes_kb = []
+    legacy_sizes_kb = []
     for number in range(_DIFFERENCES):
         newer = [entry._replace(timestamp=_NOW + 1) for entry in members[number :: _MEMBERS // _CHANGED]]
         peer = members[-1].address
@@ -122,14 +123,15 @@ def _measure_anti_entropy() -> BenchRow:
         answer = b"".join(step for step in steps if isinstance(step, bytes))
         initiator.handle_reply(peer, RawReply(answer, ReplyEnd.CLOSED), now)
         spent.append(process_time() - began)
-        size = len(answer)
-        legacy_size = len(responder.table.legacy.render())
-    return BenchRow(
-        f"anti-entropy pull, {_MEMBERS:,} members, {_CHANGED} new records",
-        f"{size / 1000:.0f} kB, {format_ms(median(spent))} at both ends",
-        f"{legacy_size / 1000:.0f} kB for the whole table",
-        (size / legacy_size,),
-    )
+        sizes_kb.append(len(answer) / 1000)
+        legacy_sizes_kb.append(len(responder.table.legacy.render()) / 1000)
+    label = f"anti-entropy pull, {_MEMBERS:,} members, {_CHANGED} new records"
+    return [
+        row_with_baseline(
+            f"size of an {label}", sizes_kb, legacy_sizes_kb, "{:.0f} kB".format, "for the whole table"
+        ),
+        row_without_target(f"CPU time at both ends for an {label}", spent, format_ms),
+    ]
 
 
 def _rss_per_member() -> float:

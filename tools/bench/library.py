@@ -6,6 +6,7 @@
 import json
 import subprocess
 from collections.abc import Callable
+from itertools import count
 from pathlib import Path
 from statistics import median
 from time import perf_counter
@@ -19,6 +20,7 @@ from gossip.client.snapshot import MemberSnapshot
 from gossip.common.util import terminal
 from tools.bench.rows import (
     BenchRow,
+    alternate,
     format_ms,
     format_table,
     format_us,
@@ -31,37 +33,40 @@ from tools.race.systems import KINSHIP_PROGRAMS, KINSHIP_PYTHON
 _STARTS = 5
 _MEMBERS = 1000
 _KEYS = 100
-_ROUNDS = 9
+_ROUNDS = 5
+_BATCHES = 9
 _CACHED_RATIO_MAX = 0.05  # a program calls these at each request, so they must not visit all members
 
 
-def measure(python: Path = KINSHIP_PYTHON, starts: int = _STARTS) -> list[BenchRow]:
+def measure(python: Path = KINSHIP_PYTHON, rounds: int = _ROUNDS) -> list[BenchRow]:
     """Time starting a Cluster, and lookups among many members. `python` is an interpreter with kinship."""
-    kinship = _measure_kinship(python, starts)
-    name = f"with kinship {kinship['version']}"
-    usable = [_time_start() for _ in range(starts)]
-    no_wait_s = median(_time_start_without_waiting() for _ in range(starts))
     cluster = _make_large_cluster()
-    cluster.members(role="cache")  # fills the cache for this tag filter
-    listed = _time_calls(lambda _: cluster.members(role="cache"))
     members = cluster.members()
-    filtered = _time_calls(lambda _: [each for each in members if each.tags["role"] == "cache"])
+    new_keys = count()
+    series: list[list[Any]] = alternate(
+        rounds,
+        lambda: _measure_kinship(python, _STARTS),
+        _time_start,
+        _time_start_without_waiting,
+        lambda: _time_calls(lambda _: cluster.members(role="cache")),
+        lambda: _time_calls(lambda _: [each for each in members if each.tags["role"] == "cache"]),
+        lambda: _time_calls(lambda _: cluster.owner(f"new:{next(new_keys)}")),
+        lambda: _time_calls(cluster.owner),
+    )
+    kinship, usable, no_wait, listed, filtered, new, cached = series
+    name = f"with kinship {kinship[0]['version']}"
+    kinship_starts = [median(each["start"]) for each in kinship]
+    kinship_owners = [each["owner"] for each in kinship]
     listing = f"`members(role=...)` among {_MEMBERS:,} members, cached"
-    new = _time_calls(cluster.owner, name="")
-    cached = _time_calls(cluster.owner)
     among = f"`owner(key)` among {_MEMBERS:,} members"
     return [
         row_without_target("time until `Cluster()` returns", usable, format_ms),
         row_with_baseline(
-            "time until `Cluster(wait=False)` returns",
-            [no_wait_s],
-            [median(kinship["start"])],
-            format_ms,
-            name,
+            "time until `Cluster(wait=False)` returns", no_wait, kinship_starts, format_ms, name
         ),
-        row_with_baseline(listing, [listed], [filtered], format_us, "to filter them", _CACHED_RATIO_MAX),
-        row_with_baseline(f"{among}, cached", [cached], [new], format_us, "for a new key", _CACHED_RATIO_MAX),
-        row_with_baseline(f"{among}, a new key", [new], [kinship["owner"]], format_us, name),
+        row_with_baseline(listing, listed, filtered, format_us, "to filter them", _CACHED_RATIO_MAX),
+        row_with_baseline(f"{among}, cached", cached, new, format_us, "for a new key", _CACHED_RATIO_MAX),
+        row_with_baseline(f"{among}, a new key", new, kinship_owners, format_us, name),
     ]
 
 
@@ -99,16 +104,16 @@ def _make_large_cluster() -> Cluster:
     return Cluster.from_session(cast(Session, SimpleNamespace(snapshot=snapshot)))
 
 
-def _time_calls(lookup: Callable[[str], object], name: str = "user") -> float:
-    """Return the seconds per call of `lookup(key)`, as the median over several rounds.
+def _time_calls(lookup: Callable[[str], object]) -> float:
+    """Return the seconds per call of `lookup(key)`, as the median over several batches of the same keys.
 
-    All rounds use the same keys, which start with `name`. With an empty `name`, every key is new.
+    The median leaves out the first batch, which fills the caches.
     """
     spent = []
-    for turn in range(_ROUNDS):
+    for _ in range(_BATCHES):
         began = perf_counter()
         for number in range(_KEYS):
-            lookup(f"{name}:{number}" if name else f"{turn}:{number}")
+            lookup(f"user:{number}")
         spent.append((perf_counter() - began) / _KEYS)
     return median(spent)
 

@@ -8,14 +8,16 @@ import os
 import socket
 import subprocess
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from time import monotonic, sleep
+from typing import NamedTuple
 
 from gossip.client.subprocesses import gossipd_command
 from gossip.common.util.system import raise_open_files_limit
 from gossip.lab.load.usage import read_usage
 from tools.bench.bare_servers import BARE_SERVER_COMMAND
-from tools.bench.rows import BenchRow, format_ms, format_us, row_with_baseline
+from tools.bench.rows import BenchRow, alternate, format_ms, format_us, row_with_baseline
 from tools.bench.servers import (
     BenchError,
     BenchServer,
@@ -75,22 +77,52 @@ def _measure_rounds(
             run_baseline_server(BARE_SERVER_COMMAND, table) as bare,
         ):
             servers = (c_server, bare, ours)
-            rounds = [
-                [cpu_s_per_request(each, size, requests, burst) for each in servers] for _ in range(_ROUNDS)
-            ]
-    return [*zip(*rounds, strict=True)]
+            measures = [partial(cpu_s_per_request, each, size, requests, burst) for each in servers]
+            return alternate(_ROUNDS, *measures)
 
 
-def measure_stalled_clients() -> list[BenchRow]:
+class _StalledRound(NamedTuple):
+    """The p99 latency before, while and after clients stalled, and the memory that each of those cost."""
+
+    before_s: float
+    meanwhile_s: float
+    after_s: float
+    client_kib: float
+    reply_kib: float
+
+
+def measure_stalled_clients(rounds: int = 3) -> list[BenchRow]:
     """Time legacy pulls before, while and after 10,000 clients stay connected without reading.
 
-    Also report the node's memory per stalled client.
+    Also report the node's memory per stalled client. Each round has a new node, because a node would reuse
+    the memory of the earlier clients.
     """
     allowed = raise_open_files_limit()
     if allowed < _STALLED_CLIENTS + 500:
         raise BenchError(
             f"this needs {_STALLED_CLIENTS + 500} open files, and {allowed} are allowed: raise ulimit -Hn"
         )
+    results = [_stall_clients() for _ in range(rounds)]
+    before, meanwhile, after, client_kib, reply_kib = zip(*results, strict=True)
+    label = f"p99 latency of reading {_TABLE_MEMBERS:,} members"
+    baseline = "without stalled clients"
+    memory = row_with_baseline(
+        label="memory per client that stops reading",
+        samples=client_kib,
+        baseline=reply_kib,
+        formatter="{:.3g} KiB".format,
+        baseline_name="for its reply",
+        target=_STALLED_TABLE_SHARE_MAX,
+    )
+    crowded = f"{label}, beside about {_STALLED_CLIENTS:,} stalled clients"
+    return [
+        row_with_baseline(crowded, meanwhile, before, format_ms, baseline, _STALLED_LATENCY_RATIO_MAX),
+        row_with_baseline(f"{label}, after those clients have left", after, before, format_ms, baseline),
+        memory,
+    ]
+
+
+def _stall_clients() -> _StalledRound:
     # The node must not time out the stalled clients during the measurement.
     with run_node(_TABLE_MEMBERS, "listener.answer_timeout_s=60") as server:
         size = len(fetch_table(server))
@@ -113,22 +145,7 @@ def measure_stalled_clients() -> list[BenchRow]:
                 sock.close()
         _wait(server, lambda: _open_files(server) <= open_files + 16, "the node closed all clients")
         after = _p99(server, size)
-    label = f"p99 latency of reading {_TABLE_MEMBERS:,} members"
-    baseline = "without stalled clients"
-    memory = row_with_baseline(
-        label="memory per client that stops reading",
-        samples=[bytes_per_client / 1024],
-        baseline=[size / 1024],
-        formatter="{:.3g} KiB".format,
-        baseline_name="for its reply",
-        target=_STALLED_TABLE_SHARE_MAX,
-    )
-    crowded = f"{label}, beside {still:,} stalled clients"
-    return [
-        row_with_baseline(crowded, [meanwhile], [before], format_ms, baseline, _STALLED_LATENCY_RATIO_MAX),
-        row_with_baseline(f"{label}, after those clients have left", [after], [before], format_ms, baseline),
-        memory,
-    ]
+    return _StalledRound(before, meanwhile, after, bytes_per_client / 1024, size / 1024)
 
 
 def _connect_stalled_client(server: BenchServer) -> socket.socket:
@@ -171,16 +188,14 @@ def measure_load_generator(client: Path, rounds: int = _TURNS, for_s: float = _T
 
     They take turns against one node, which runs on a separate core.
     """
-    ours = []
-    theirs = []
     with run_node(3) as server:
         load = gossipd_command("load", str(server.address), "--processes", "1", "--json")
-        for _ in range(rounds):
-            theirs.append(
-                float(_run_for_output(str(client), str(server.address.port), str(_CLIENTS), str(for_s)))
-            )
-            found = _run_for_output(*load, "--clients", str(_CLIENTS), "--duration-s", str(for_s))
-            ours.append(json.loads(found)["pulls_per_s"])
+        load_options = ("--clients", str(_CLIENTS), "--duration-s", str(for_s))
+        theirs, ours = alternate(
+            rounds,
+            lambda: float(_run_for_output(str(client), str(server.address.port), str(_CLIENTS), str(for_s))),
+            lambda: float(json.loads(_run_for_output(*load, *load_options))["pulls_per_s"]),
+        )
     label = f"pull rate that `gossipd load` reaches with {_CLIENTS} clients"
     formatter = "{:,.0f} per second".format
     return row_with_baseline(label, ours, theirs, formatter, "with a client in C", _LOAD_RATIO_MIN, sign=">=")

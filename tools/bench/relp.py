@@ -19,7 +19,7 @@ from gossip.lab.load.target import HOST, free_ports
 from gossip.server.log.logger import create_event_log
 from gossip.server.log.router import open_log_router
 from tools.bench import events
-from tools.bench.rows import BenchRow, format_core_share, row_with_baseline
+from tools.bench.rows import BenchRow, alternate, format_core_share, row_with_baseline
 from tools.bench.servers import BenchError, run_in_new_process
 from tools.launcher import launch
 
@@ -64,12 +64,12 @@ def _compare_cpu(rsyslog: _Rsyslog, directory: Path, rounds: int, for_s: float) 
         spool = mkdtemp(dir=directory)
         return events.measure_cpu_share(f"log.sinks={url}", f"log.spool_dir={spool}", for_s=for_s)
 
-    relp = []
-    http = []
     with events.run_collector() as (_, http_port):
-        for _ in range(rounds):
-            relp.append(measure_share(f"relp://{HOST}:{rsyslog.relp_port}"))
-            http.append(measure_share(f"http://{HOST}:{http_port}/in"))
+        relp, http = alternate(
+            rounds,
+            lambda: measure_share(f"relp://{HOST}:{rsyslog.relp_port}"),
+            lambda: measure_share(f"http://{HOST}:{http_port}/in"),
+        )
     label = "CPU of a node that logs 1,000 events per second to rsyslog (relp)"
     return row_with_baseline(label, relp, http, format_core_share, "over http", _CPU_RATIO_MAX)
 
@@ -78,11 +78,11 @@ def _compare_backlogs(rsyslog: _Rsyslog, directory: Path, rounds: int, count: in
     def drain(url: str) -> _Rates:
         return run_in_new_process(_drain_backlog, url, mkdtemp(dir=directory), count, rsyslog.output)
 
-    relp = []
-    tcp = []
-    for _ in range(rounds):
-        relp.append(drain(f"relp://{HOST}:{rsyslog.relp_port}"))
-        tcp.append(drain(f"syslog+tcp://{HOST}:{rsyslog.tcp_port}"))
+    relp, tcp = alternate(
+        rounds,
+        lambda: drain(f"relp://{HOST}:{rsyslog.relp_port}"),
+        lambda: drain(f"syslog+tcp://{HOST}:{rsyslog.tcp_port}"),
+    )
     label = f"Speed of a backlog of {count:,} events over relp"
     format_rate = "{:,.0f} events/s".format
     return [

@@ -17,7 +17,7 @@ from gossip.server.net.client import send_request
 from gossip.server.net.tls.identity import load_identity
 from gossip.server.net.tls.policy import TlsPolicy
 from tools.bench.bare_servers import BARE_SERVER_COMMAND
-from tools.bench.rows import BenchRow, for_manual, format_ms, format_table, row_with_baseline
+from tools.bench.rows import BenchRow, alternate, for_manual, format_ms, format_table, row_with_baseline
 from tools.bench.servers import BenchError, BenchServer, run_baseline_server, run_node
 
 _ROUNDS = 21
@@ -36,14 +36,14 @@ def measure(directory: Path, rounds: int = _ROUNDS, calls: int = _CALLS) -> list
     policy = TlsPolicy(settings, Address(HOST, 1), lambda _: None)
     context = load_identity(settings, HOST).client_context
     table = directory / "tls-table"
-    ours = []
-    theirs = []
     with run_node(_MEMBERS, f"tls.secret={secret}", "tls.mode=require") as node:
         table.write_bytes(_pull(node, policy))
         with run_baseline_server([*BARE_SERVER_COMMAND, str(secret)], table) as bare:
-            for _ in range(rounds):
-                ours.append(_cpu_s(node, lambda: _pull(node, policy), calls))
-                theirs.append(_cpu_s(bare, lambda: _pull_bare(bare, context), calls))
+            ours, theirs = alternate(
+                rounds,
+                lambda: _cpu_s(node, lambda: _pull(node, policy), calls),
+                lambda: _cpu_s(bare, lambda: _pull_bare(bare, context), calls),
+            )
     label = f"CPU time for a TLS request for {_MEMBERS} members, both ends together"
     row = row_with_baseline(label, ours, theirs, format_ms, "with bare `ssl` sockets", _BARE_RATIO_MAX)
     return [for_manual(row)]

@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -15,7 +16,18 @@ from tests.support.processes import ROOT
 from tools import doc_tables
 from tools.bench import calibration, discovery, events, fleet, idle, library, listener, relp, scale, tls
 from tools.bench.__main__ import main
-from tools.bench.rows import BenchRow, for_manual, format_misses, format_table
+from tools.bench.rows import (
+    BenchRow,
+    Verdict,
+    alternate,
+    find_spread,
+    for_manual,
+    format_misses,
+    format_ms,
+    format_table,
+    row_with_baseline,
+    row_without_target,
+)
 from tools.bench.scale_node import Size
 from tools.bench.servers import (
     BenchError,
@@ -32,29 +44,58 @@ needs_compiler = pytest.mark.skipif(
 )
 
 
-def test_a_row_is_judged_by_its_median_ratio() -> None:
-    row = BenchRow("what", "3 µs", "2 µs", (1.4, 1.2, 9.0), 1.4)
-    assert (row.ratio, row.is_met) == (1.4, True)
-    assert BenchRow("what", "3 µs", "2 µs", (1.4, 1.5, 9.0), 1.4).is_met is False
-    assert BenchRow("what", "3 µs", "2 µs", (3.1,), 3.0, ">=").is_met is True
-    assert BenchRow("what", "3 µs", "2 µs", (2.9,), 3.0, ">=").is_met is False
-    assert BenchRow("what", "3 µs", "2 µs", (2.9,)).is_met is None
+def test_subject_and_baseline_take_turns() -> None:
+    clock = count()
+    assert alternate(3, lambda: next(clock), lambda: -next(clock)) == [[0, 2, 4], [-1, -3, -5]]
 
 
-def test_a_reading_may_miss_the_truth_in_neither_direction() -> None:
-    rows = [BenchRow("what", "3 µs", "2 µs", (ratio,), 0.1, "±") for ratio in (0.85, 0.95, 1.05, 1.15)]
-    assert [row.is_met for row in rows] == [False, True, True, False]
-    assert rows[0].cells[-2:] == ("within 10%", "MISSED")
+@pytest.mark.parametrize(
+    ("rounds", "ranks"), [(1, (1, 1)), (3, (1, 3)), (8, (1, 8)), (9, (2, 8)), (21, (6, 16)), (40, (14, 27))]
+)
+def test_the_spread_is_the_sign_tests_interval_for_the_median(rounds, ranks) -> None:
+    assert find_spread(range(rounds, 0, -1)) == ranks
 
 
-def test_the_terminal_shows_each_row_with_its_range_and_verdict() -> None:
+@pytest.mark.parametrize(
+    ("ratios", "sign", "target", "verdict"),
+    [
+        ((1.2, 1.3, 1.4), "<=", 1.4, Verdict.MET),
+        ((1.4, 1.2, 9.0), "<=", 1.4, Verdict.MET_WITHIN_SPREAD),
+        ((1.4, 1.5, 9.0), "<=", 1.4, Verdict.MISSED_WITHIN_SPREAD),
+        ((1.5, 1.6, 9.0), "<=", 1.4, Verdict.MISSED),
+        ((0.5, *[1.5] * 30), "<=", 1.4, Verdict.MISSED),
+        ((3.0, 3.1, 3.2), ">=", 3.0, Verdict.MET),
+        ((2.9, 3.1, 3.2), ">=", 3.0, Verdict.MET_WITHIN_SPREAD),
+        ((2.8, 2.9, 3.2), ">=", 3.0, Verdict.MISSED_WITHIN_SPREAD),
+        ((2.7, 2.8, 2.9), ">=", 3.0, Verdict.MISSED),
+        ((0.95, 1.0, 1.05), "±", 0.1, Verdict.MET),
+        ((1.0, 1.0, 1.24), "±", 0.1, Verdict.MET_WITHIN_SPREAD),
+        ((0.8, 0.85, 1.2), "±", 0.1, Verdict.MISSED_WITHIN_SPREAD),
+        ((0.8, 0.85, 0.88), "±", 0.1, Verdict.MISSED),
+        ((1.15,), "±", 0.1, Verdict.MISSED),
+        ((2.9,), "<=", None, None),
+    ],
+)
+def test_the_median_meets_a_target_and_the_spread_says_how_clearly(ratios, sign, target, verdict) -> None:
+    assert BenchRow("what", "3 µs", "2 µs", ratios, target, sign).verdict is verdict
+
+
+def test_a_result_has_its_spread_with_or_without_a_baseline() -> None:
+    samples = [0.004, 0.002, 0.003]
+    alone = row_without_target("a", samples, format_ms)
+    compared = row_with_baseline("a", samples, [0.002, 0.002, 0.001], format_ms, "in truth", 0.1, "±")
+    assert alone.cells[1:] == ("3.00 ms (2.00 to 4.00)", "", "", "", "")
+    assert compared.cells[1:5] == (alone.measured, "2.00 ms in truth", "2 (1 to 3)", "within 10%")
+
+
+def test_the_terminal_shows_each_row_with_its_spread_and_verdict() -> None:
     rows = [
         BenchRow("a", "3 µs", "2 µs in C", (1.4, 1.2, 9.0), 1.3),
         BenchRow("b", "1", "2", (0.5,)),
         BenchRow("c", "3", "4", (0.75,), 0.5, ">="),
     ]
     assert format_table(rows).split("\n")[2:] == [
-        "| a | 3 µs | 2 µs in C | 1.4 (1.2 to 9) | at most 1.3 times as much | MISSED |",
+        "| a | 3 µs | 2 µs in C | 1.4 (1.2 to 9) | at most 1.3 times as much | missed, within the spread |",
         "| b | 1 | 2 | 0.5 |  |  |",
         "| c | 3 | 4 | 0.75 | at least 0.5 times as much | met |",
     ]
@@ -73,17 +114,39 @@ def test_the_manual_gets_the_chosen_results_without_their_targets(tmp_path, monk
     assert page.read_text().splitlines()[1:-1] == [
         doc_tables.describe_host(),
         "",
-        "| measurement | result |",
+        "| measurement | result (spread) |",
         "| --- | --- |",
         "| far below its limit | 1.00 ms |",
         "| above its limit | 5 µs |",
     ]
-    misses = f"Missed 1 of 2 targets:\n\n{format_table(rows[1:2])}"
+    misses = f"Missed 1 of 2 targets by more than the spread:\n\n{format_table(rows[1:2])}"
     assert capsys.readouterr().out.endswith(f"{format_table(rows)}\n\n{misses}\n")
 
 
 def test_a_run_without_a_miss_is_reported_in_one_line() -> None:
     assert format_misses([BenchRow("a", "3 µs", "2 µs", (1.5,), 2.0)] * 2) == "All 2 targets were met."
+
+
+def test_clear_misses_are_listed_apart_from_those_that_may_be_noise() -> None:
+    series = [(3, 3, 3), (1, 3, 3), (1, 1, 3), (1, 1, 1)]
+    missed, nearly, barely, _ = rows = [BenchRow("a", "3 µs", "2 µs", ratios, 2.0) for ratios in series]
+    assert format_misses(rows).split("\n\n") == [
+        "Met 1 of 4 targets by less than the spread:",
+        format_table([barely]),
+        "Missed 1 of 4 targets by less than the spread:",
+        format_table([nearly]),
+        "Missed 1 of 4 targets by more than the spread:",
+        format_table([missed]),
+    ]
+
+
+def test_one_wrong_exit_status_is_a_clear_miss(monkeypatch) -> None:
+    statuses = iter([1, 0, 1])
+    monkeypatch.setattr(calibration, "_VERDICTS", [("slow", "load", "", 1)])
+    monkeypatch.setattr(calibration, "_read_exit_status", lambda *_: next(statuses))
+    monkeypatch.setattr(calibration, "_run_load", lambda *_: {"kept_up_with": 500, "pulls_per_s": 100})
+    row = calibration.measure_faulty_servers()[-1]
+    assert (row.measured, row.verdict) == ("status 1, 0, 1", Verdict.MISSED)
 
 
 @needs_compiler
@@ -120,7 +183,7 @@ def test_load_is_measured_beside_a_client_in_c(tmp_path: Path) -> None:
 
 def test_load_and_locust_never_read_the_known_server_as_faster_than_it_is() -> None:
     """A busy host can only make the readings slower."""
-    rows = calibration.measure(for_s=4, many_clients=100)
+    rows = calibration.measure(for_s=4, many_clients=100, rounds=1)
     assert sum("Locust" in row.label for row in rows) == 3
     assert all(row.ratio > 0.9 for row in rows if row.label.startswith("p50"))
     ours, locusts = (row.ratio for row in rows if row.label.startswith("rate"))
@@ -129,7 +192,7 @@ def test_load_and_locust_never_read_the_known_server_as_faster_than_it_is() -> N
 
 
 def test_a_ramp_finds_no_more_than_the_known_capacity() -> None:
-    assert calibration.measure_ramp(step_s=0.5).ratio < 1.11
+    assert calibration.measure_ramp(step_s=0.5, rounds=1).ratio < 1.11
 
 
 def test_cpu_and_memory_are_measured_in_a_synthetic_fleet(monkeypatch, tmp_path) -> None:
@@ -153,7 +216,7 @@ def test_the_library_is_measured_beside_kinship(tmp_path: Path) -> None:
     timings = {"version": "0.4.0", "start": [0.001], "owner": 0.002}
     kinship.write_text(f"#!/bin/sh\necho '{json.dumps(timings)}'\n")
     kinship.chmod(0o755)
-    start, *rows = library.measure(kinship, starts=1)
+    start, *rows = library.measure(kinship, rounds=1)
     assert start.measured.endswith(" ms") and start.cells[2:] == ("", "", "", "")
     assert all(row.ratio > 0 for row in rows)
     assert [row.baseline for row in rows if "kinship" in row.baseline] == [
@@ -202,6 +265,13 @@ def test_logging_costs_are_measured(
     assert filtered.ratio > 0 and metrics.ratio > 0
 
 
+def test_each_way_of_logging_is_measured_in_every_round(tmp_path: Path, monkeypatch) -> None:
+    shares = iter([0.1, 0.15, 0.3, 0.2, 0.3, 0.5])
+    monkeypatch.setattr(events, "measure_cpu_share", lambda *_, for_s: next(shares))
+    _, over_tcp, over_http = events.measure_shipping(tmp_path, rounds=2, for_s=0.1)
+    assert (over_tcp.ratios, over_http.ratios) == (pytest.approx((1.5, 1.5)), pytest.approx((3, 2.5)))
+
+
 def test_shipping_is_measured_once_all_was_shipped(tmp_path: Path) -> None:
     with events.run_collector() as (port, _):
         share = events.measure_cpu_share(
@@ -236,10 +306,24 @@ def test_event_loop_stalls_are_measured(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 def test_each_request_is_measured_at_ten_times_the_size(monkeypatch) -> None:
-    monkeypatch.setattr(scale, "_ROUNDS", 1)
-    rows = scale.measure(["checks"], Size(members=10, checks=1, services=2, history=2))
+    monkeypatch.setattr(scale, "_PASSES", 1)
+    rows = scale.measure(["checks"], Size(members=10, checks=1, services=2, history=2), rounds=1)
     assert all(row.ratio > 0 and row.label.endswith("checks = 10") for row in rows)
     assert {row.label.split()[0] for row in rows} == {"CPU", "pause"}
+
+
+@pytest.mark.parametrize(("pause", "verdict"), [(2.9, Verdict.MET), (3.1, Verdict.MISSED)])
+def test_a_pause_has_the_same_verdict_at_any_speed_of_the_host(pause, verdict, monkeypatch) -> None:
+    references_s = iter([0.008, 0.008, 0.03, 0.03, 0.1, 0.1])
+
+    def measure_node(_size):
+        reference_s = next(references_s)
+        return scale._NodeRun({"a join": scale.Cost(reference_s, pause * reference_s)}, reference_s)
+
+    monkeypatch.setattr(scale, "_measure_node", measure_node)
+    growth, paused = scale.measure(["members"])
+    assert growth.ratios == (1, 1, 1)
+    assert (paused.ratios, paused.verdict) == (pytest.approx([pause] * 3), verdict)
 
 
 def test_no_command_is_left_out_at_ten_times_the_size() -> None:
