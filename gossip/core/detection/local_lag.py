@@ -32,7 +32,7 @@ class LocalLag:
 
     def __init__(self) -> None:
         self.cluster_size = 1  # including the nodes that wait to be verified
-        self.peak_delay_s = 0.0  # a decaying maximum of `delay_s`, until all timers of a half-life are on time
+        self.peak_delay_s = 0.0  # a decaying maximum of `delay_s`, dropped after a half-life without lag
         self.slow_at = -inf  # when a timer last fired so late that peers may notice
         self.stalled_at = -inf  # when one last fired so late that this node's measurements are void
         self._lags: deque[float] = deque([0.0] * _SAMPLES, maxlen=_SAMPLES)
