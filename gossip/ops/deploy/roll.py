@@ -79,8 +79,6 @@ def roll(argv: Sequence[str]) -> int:
         _print_absent(view, args.selector)
         remote = [member for member in todo if member.host != local_ip]
         routes = choose_routes(remote, args.at, view, fleet)
-    except SelectorError as error:
-        parser.error(str(error))
     except (SocketError, DeployError) as error:
         return report_fetch_error(error)
     _allow_open_files(_FILES_PER_HOST * len(todo))
@@ -100,9 +98,12 @@ def roll(argv: Sequence[str]) -> int:
 def _select_hosts(
     parser: CommandLineParser, args: argparse.Namespace, members: Mapping[str, TemplateMember], local_ip: str
 ) -> tuple[list[TemplateMember], list[TemplateMember]]:
-    """Return the group, ordered for `--from`, and its hosts to update. May raise SelectorError or exit 2."""
+    """Return the group in the order to which `--from` refers, and its hosts to update. May exit with 2."""
     known = [member for member in members.values() if member.health != "left" or member.fallback]
-    args.selector = args.selector.prepare_for_acting([*members.values()])
+    try:
+        args.selector = args.selector.prepare_for_acting([*members.values()])
+    except SelectorError as error:
+        parser.error(str(error))
     group = order_by_rack(select_members(known, args.selector))
     _print_near_misses(known, args.selector)
     group.sort(key=lambda member: member.host == local_ip)  # last: its reboot would end this command
@@ -118,7 +119,10 @@ def _select_hosts(
                 print_note(printable(f"{member.name} is {describe_outage(member)}"))
         hint = next(filter(None, map(find_filter_typo, args.group)), "run `gossipd members` to list them")
         parser.error(f"no live member matches {' '.join(args.group)}: {hint}")
-    args.selector.require_whole_names([*members.values()])
+    try:
+        args.selector.require_whole_names([*members.values()])
+    except SelectorError as error:
+        parser.error(str(error))
     if note := args.selector.describe_idle_words(known):
         print_note(note)
     if (args.first or args.force) and (others := [member.name for member in group if member not in todo]):
