@@ -32,7 +32,7 @@ class LocalLag:
 
     def __init__(self) -> None:
         self.cluster_size = 1  # including the nodes that wait to be verified
-        self.peak_delay_s = 0.0  # a decaying maximum of `delay_s`, dropped after a half-life without lag
+        self.peak_delay_s = 0.0  # a decaying maximum of `delay_s`
         self.slow_at = -inf  # when a timer last fired so late that peers may notice
         self.stalled_at = -inf  # when one last fired so late that this node's measurements are void
         self._lags: deque[float] = deque([0.0] * _SAMPLES, maxlen=_SAMPLES)
@@ -44,12 +44,9 @@ class LocalLag:
         is_usual = late_s <= self.allowance_s  # before this timer raises the allowance
         if now - self._last_timer_at > late_s / 10:  # timers that were held up by the same pause count once
             self._lags.append(late_s)
-        half_life_s = min(_MAX_HALF_LIFE_S, max(_MIN_HALF_LIFE_S, _HALF_LIFE_PER_NODE_S * self.cluster_size))
-        decay = 0.5 ** ((now - self._last_timer_at) / half_life_s)
+        decay = 0.5 ** ((now - self._last_timer_at) / self._half_life_s)
         if _WAITS_PER_REQUEST * late_s > _HARMLESS_DELAY_S:
             self._late_at = now
-        if now > self._late_at + half_life_s:
-            decay = 0.0  # the overload is over; by decay alone, a start of 40 nodes would count for 25 s
         self.peak_delay_s = max(self.delay_s, decay * self.peak_delay_s)
         self._last_timer_at = now
         if late_s >= _SLOW_S:
@@ -58,6 +55,18 @@ class LocalLag:
             return Stall.NONE
         self.stalled_at = now
         return Stall.USUAL if is_usual else Stall.UNUSUAL
+
+    def forget_ended_overload(self, now: float) -> None:
+        """Drop the peak if all timers of a half-life were on time.
+
+        By decay alone, a start of 40 nodes on one host would delay verdicts for about 25 s.
+        """
+        if now > self._late_at + self._half_life_s:
+            self.peak_delay_s = self.delay_s
+
+    @property
+    def _half_life_s(self) -> float:
+        return min(_MAX_HALF_LIFE_S, max(_MIN_HALF_LIFE_S, _HALF_LIFE_PER_NODE_S * self.cluster_size))
 
     @property
     def is_overloaded(self) -> bool:

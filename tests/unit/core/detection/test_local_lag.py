@@ -29,8 +29,9 @@ def test_an_overload_ends_when_all_timers_of_a_half_life_are_on_time(every_fifth
         lag.observe(0.25, second)
     for second in range(5, 13):
         lag.observe(0.001 if second % 5 else every_fifth_late_s, second)
+    lag.forget_ended_overload(12)
     assert lag.is_overloaded
-    lag.observe(0.001, 13)
+    lag.forget_ended_overload(13)
     assert lag.is_overloaded is is_overloaded
 
 

@@ -54,6 +54,18 @@ def test_local_lag_extends_a_silence_but_not_refusals(failure, dead_at):
     assert detector.find_verdict(failure, 0.0) == dead_at
 
 
+@pytest.mark.parametrize("is_suspected", [True, False])
+def test_lag_that_has_ended_counts_only_while_a_suspicion_is_open(is_suspected):
+    detector = Detector()
+    for second in range(3):
+        detector.observe_timer_lag(0.9, second)
+    if is_suspected:
+        detector.suspect(detector.member, 2.0)
+    for second in range(3, 10):
+        detector.observe_timer_lag(0.0, second)
+    assert detector.lag.is_overloaded is is_suspected
+
+
 @pytest.mark.parametrize(("failure", "dead_at"), [(FROZEN, 10.0), (LOST, 5.0), (STOPPED, 2.0)])
 def test_a_busy_member_gets_grace_only_while_its_host_accepts_connections(failure, dead_at):
     detector = Detector()
