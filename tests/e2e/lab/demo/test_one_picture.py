@@ -53,6 +53,8 @@ _READ_RING = """async (count) => {
     const changeOf = async (before) => {
         while (text("chosen-text") === before) await new Promise((done) => setTimeout(done, 20));
     };
+    // Until a page has drawn the moment, its ring may be empty, and a key would select nobody.
+    for (const _ of [1, 2]) await new Promise((done) => requestAnimationFrame(done));
     press("ring", "Escape");
     while (text("chosen-text")) await changeOf(text("chosen-text"));
     const sentences = [];
