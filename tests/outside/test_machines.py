@@ -365,6 +365,9 @@ def without_newer_python(machine):
 @pytest.mark.long
 def test_a_release_upgrades_and_rolls_back_with_packages(site, machine, package, tmp_path):
     released = source_of(PREVIOUS.commit, tmp_path)
+    # In a copy without history, today's code has the release's number too, and apt would install nothing.
+    version = released / "gossip/version.py"
+    version.write_text(version.read_text().replace(f'"{PREVIOUS.version}"', f'"{PREVIOUS.version}.dev0"'))
     older_package = built(released, tmp_path)
     older = machine.upload(older_package, "gossipd_older.deb")
     machine.run(f"{INSTALL} {older}; gossipd install {OPEN} --listen {machine.ip}")
