@@ -48,7 +48,7 @@ class WorkerJob(NamedTuple):
         """Wait until every worker has called this or has exited, which gives EOF on `barrier`.
 
         Otherwise one slow reply in a warm-up would delay only its own worker. Two workers could then send
-        310 pulls/s each, one after the other, and report 620 for a node that can answer only 500.
+        310 pulls/s each, at different times, and report 620 for a node that can answer only 500.
         """
         if self.barrier is not None:
             os.close(self.barrier[1])

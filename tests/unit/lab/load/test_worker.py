@@ -179,7 +179,7 @@ def test_the_clients_of_a_closed_loop_start_in_the_warm_up_and_keep_pulling(run_
     [("", 0), ("--rate 1000", 0), ("--rate 1000 --warmup-s 0.001", 0), ("--warmup-s 0.001", 100)],
 )
 def test_the_measurement_begins_only_when_the_other_workers_are_ready(args, pulls_meanwhile, monkeypatch):
-    """Workers that are measured one after the other would add up to a rate that the node never got."""
+    """Workers that are measured at different times would add up to a rate that the node never got."""
     pulls = []
     reports = []
     monkeypatch.setitem(PULLING_CLIENTS, "honest", lambda _: pulls.append(gevent.sleep(0.0001)))
