@@ -165,6 +165,7 @@ class _Handler(WSGIHandler):  # type: ignore[misc]
             sending.pop(gevent.getcurrent(), None)
             if self._slots is not None:
                 self._slots.release()
+            self.environ = None  # it refers to this handler, and that cycle would keep the read buffer
 
     def _move_to(self, slots: Semaphore, timeout_s: float = 0.0) -> bool:
         """Trade this client's slot for one of `slots`. Return False if none becomes free in time."""

@@ -1,7 +1,9 @@
 """The HTTP server on loopback: valid, malformed and slow requests, and crashing handlers."""
 
 import errno
+import gc
 import json
+import weakref
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -17,7 +19,7 @@ from msgspec.structs import replace
 from gossip.common.config.loader import load_settings
 from gossip.core.settings import HttpSettings
 from gossip.features.http.pages import HttpResponse
-from gossip.features.http.server import HttpServer
+from gossip.features.http.server import CLIENT_KEY, HttpServer
 from gossip.process.wiring import open_http
 from tests.support.config_helpers import error_of
 from tests.support.crashes import CRASHES
@@ -81,6 +83,25 @@ def test_a_request_is_answered_and_its_connection_ended() -> None:
         assert body == b"" and b"Content-Length: 22\r\n" in head
         assert ask(port, GET.replace(b"1.1", b"1.0")).endswith(b" y=1 some/thing")
         assert ask(port, GET + GET).count(b"HTTP/1.1 200") == 1
+
+
+def test_a_request_frees_its_memory_without_the_garbage_collector() -> None:
+    """A node rarely collects, and a thousand scrapes of the metrics would take 40 MiB."""
+    clients = []
+
+    def respond(environ):
+        clients.append(weakref.ref(environ[CLIENT_KEY]))
+        return HttpResponse("200 OK", b"fine")
+
+    port = free_ports(1)[0]
+    server = HttpServer(respond, HttpSettings(listen=f":{port}"))
+    with ExitStack() as cleanup:
+        server.start(lambda late_s: None)
+        cleanup.callback(server.close)
+        cleanup.callback(gc.enable)
+        gc.disable()
+        assert get(port, "/metrics") == (200, b"fine")
+        wait_until(lambda: clients[0]() is None, "the handler to be freed")
 
 
 @pytest.mark.parametrize(
