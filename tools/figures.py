@@ -30,8 +30,6 @@ _FROZEN_S = 5.0
 _JOINED_WITHIN_S = 60.0
 _SETTLED_S = 12.0  # a member that has just started gets a grace period
 _CAUGHT_WITHIN_S = 60.0
-# Former values of `--only`, which it still accepts.
-_RENAMED = {"news": "updates", "wrong": "false", "wrong verdicts": "false deaths", "rest": "idle"}
 
 
 def measure_dissemination(
@@ -233,7 +231,7 @@ def main(argv: Sequence[str]) -> int:
     ]
     verdicts = []
     for name, check in checks:
-        if name.startswith(_RENAMED.get(args.only, args.only)):
+        if name.startswith(args.only):
             for is_met, line in check():
                 verdicts.append(is_met)
                 print_lines([f"{name}: {line}{'' if is_met else ': MISSED'}"])
