@@ -42,19 +42,7 @@ from gossip.server.log.repeats import RepeatLimiter
 from gossip.server.log.sink_levels import VERBOSE_MARK
 from gossip.server.log.writer import LineSink
 
-type CallLater = Callable[[float, Callable[[], None]], Any]  # returns a timer with a `stop` method
-
 _EVENT_KEY = "_event"  # holds the Event object until `add_fields`; no static field can have this name
-
-
-def _call_later(after_s: float, function: Callable[[], None]) -> Any:
-    """Schedule a non-blocking function in the event loop; return the timer.
-
-    An exception in the function is logged as `hub_error`.
-    """
-    timer = gevent.get_hub().loop.timer(after_s)
-    timer.start(function)
-    return timer
 
 
 def create_event_log(
@@ -88,20 +76,10 @@ class EventLog:
     Events that are logged only for the sake of a sink's own level are marked for the LogRouter.
     """
 
-    def __init__(
-        self,
-        writer: LineSink | None,
-        level: str,
-        levels: Sequence[str] = (),
-        sampling: tuple[float, int, int] = (0.0, 1, 1),
-        call_later: CallLater = _call_later,
-        clock: Callable[[], float] = time.monotonic,
-    ) -> None:
-        """Set the writer's `render_dropped`; raise ValueError for an unknown level or module."""
+    def __init__(self, writer: LineSink | None, level: str) -> None:
+        """Set the writer's `render_dropped`; raise ValueError for an unknown level."""
         self.writer = writer
-        self.sampling = sampling
-        self.call_later = call_later
-        self.clock = clock
+        self.sampling = 0.0, 1, 1
         self.fields: Mapping[str, str] = {}  # added to every line
         self.boot_id = f"{time.time_ns() // 1_000_000:x}{os.urandom(2).hex()}"  # different after every start
         self.enabled: dict[type, EventSpec | None] = {}
@@ -111,7 +89,7 @@ class EventLog:
         self._left_out: Sequence[str] = ()
         self._nodes: dict[str, NodeLog] = {}
         self._drop_reports = 0
-        self.set_levels(level, levels)
+        self.set_levels(level)
         if writer is not None:
             writer.render_dropped = self._render_dropped
 
@@ -225,7 +203,7 @@ class NodeLog:
         if spec.repeat_key is None:
             self._write(spec, event)
             return
-        now = self._log.clock()
+        now = time.monotonic()
         if not self._limiter.offer(spec, event, now):
             self._start_timer(now)
 
@@ -276,11 +254,12 @@ class NodeLog:
     def _start_timer(self, now: float) -> None:
         """Schedule the next summary of repeats, unless a timer is running or nothing is suppressed."""
         if self._timer is None and (end := self._limiter.next_window_end()) is not None:
-            self._timer = self._log.call_later(max(0.0, end - now), self._on_timer)
+            self._timer = gevent.get_hub().loop.timer(max(0.0, end - now))
+            self._timer.start(self._on_timer)  # an exception in the callback is logged as `hub_error`
 
     def _on_timer(self) -> None:
         self._timer = None
-        now = self._log.clock()
+        now = time.monotonic()
         self._limiter.end_windows(now)
         self._start_timer(now)
 

@@ -191,7 +191,9 @@ class Node:
 
     def start(self):
         self.router = open_log_router(self._settings, no_shell=True, at_terminal=False, above_prompt=None)
-        self._log = EventLog(self.router, "error", ["own=info"]).bind("n")
+        logs = EventLog(self.router, "error")
+        logs.set_levels("error", ["own=info"])
+        self._log = logs.bind("n")
         self.router.start_shipping(self._log.emit, self._directory / "dropped")
 
     def stop(self):

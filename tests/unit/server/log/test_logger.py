@@ -2,8 +2,10 @@
 
 import json
 import re
+import time
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given, settings
@@ -25,6 +27,7 @@ from gossip.core.settings import LogSettings
 from gossip.core.wire.address import Address
 from gossip.core.wire.legacy_table import RejectReason
 from gossip.core.wire.reply import ReplyEnd
+from gossip.server.log import logger
 from gossip.server.log.catalogue import find_unknown_events
 from gossip.server.log.daemon_events import (
     ControlOpened,
@@ -164,7 +167,7 @@ def test_a_file_is_appended_to(tmp_path: Path) -> None:
 
 def test_levels_of_modules_override_the_level_and_change_at_run_time() -> None:
     sink = RecordingSink()
-    logs = EventLog(sink, "warning", ["membership=debug", "pull=error"])
+    logs = create_event_log(sink, LogSettings(level="warning", levels=("membership=debug", "pull=error")))
     log = logs.bind("n")
     added, failed = (
         MemberAdded(PEER, 1, 2, "pull"),
@@ -258,9 +261,9 @@ class Clock:
         self.now = 100.0
         self.waiting: list[tuple[float, Callable[[], None]]] = []
 
-    def call_later(self, after_s: float, function: Callable[[], None]) -> Clock:
-        self.waiting.append((self.now + after_s, function))
-        return self
+    def timer(self, after_s: float) -> SimpleNamespace:
+        due = self.now + after_s
+        return SimpleNamespace(start=lambda function: self.waiting.append((due, function)), stop=self.stop)
 
     def stop(self) -> None:
         self.waiting.clear()
@@ -271,13 +274,19 @@ class Clock:
             function()
         self.now = now
 
-    def sampled(self, sink: RecordingSink) -> EventLog:
-        return EventLog(sink, "debug", (), (10.0, 2, 8), self.call_later, lambda: self.now)
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+    """Return a Clock that replaces the logger's monotonic time and its event loop."""
+    clock = Clock()
+    monkeypatch.setattr(logger, "time", SimpleNamespace(monotonic=lambda: clock.now, time_ns=time.time_ns))
+    monkeypatch.setattr(logger, "gevent", SimpleNamespace(get_hub=lambda: SimpleNamespace(loop=clock)))
+    return clock
 
 
-def test_repeats_are_summarized_in_one_line_when_their_window_ends() -> None:
-    sink, clock = RecordingSink(), Clock()
-    log = clock.sampled(sink).bind("n")
+def test_repeats_are_summarized_in_one_line_when_their_window_ends(clock: Clock) -> None:
+    sink = RecordingSink()
+    log = create_event_log(sink, LogSettings(repeat_window_s=10.0, repeat_burst=2)).bind("n")
     for _ in range(43):
         log.emit(EXHAUSTED)
     assert [line.get("repeated") for line in sink.read()] == [None, None]
@@ -294,9 +303,9 @@ def test_repeats_are_summarized_in_one_line_when_their_window_ends() -> None:
     assert not clock.waiting, "nothing is held back, so nothing is waited for"
 
 
-def test_suppressed_repeats_are_summarized_at_close() -> None:
-    sink, clock = RecordingSink(), Clock()
-    logs = clock.sampled(sink)
+def test_suppressed_repeats_are_summarized_at_close(clock: Clock) -> None:
+    sink = RecordingSink()
+    logs = create_event_log(sink, LogSettings(repeat_window_s=10.0, repeat_burst=2))
     for node in ("a", "b"):
         for _ in range(5):
             logs.bind(node).emit(EXHAUSTED)
@@ -314,9 +323,9 @@ def test_the_real_timer_summarizes_repeats() -> None:
     wait_until(lambda: sum(line.get("repeated", 1) for line in sink.read()) >= 4)
 
 
-def test_changing_the_window_flushes_suppressed_repeats() -> None:
-    sink, clock = RecordingSink(), Clock()
-    logs = EventLog(sink, "debug", (), (3600.0, 1, 8), clock.call_later, lambda: clock.now)
+def test_changing_the_window_flushes_suppressed_repeats(clock: Clock) -> None:
+    sink = RecordingSink()
+    logs = create_event_log(sink, LogSettings(repeat_window_s=3600.0, repeat_burst=1))
     log = logs.bind("n")
     log.emit(EXHAUSTED)
     log.emit(EXHAUSTED)

@@ -19,9 +19,10 @@ from gossip.core.events import (
     UserCommand,
     UserEventReceived,
 )
+from gossip.core.settings import LogSettings
 from gossip.core.wire.address import Address
 from gossip.server.log.catalogue import CATALOGUE
-from gossip.server.log.logger import EventLog
+from gossip.server.log.logger import create_event_log
 from gossip.server.log.repeats import RepeatLimiter
 from gossip.server.net.tls.errors import TlsReason
 from gossip.server.net.tls.events import TlsRefused
@@ -97,7 +98,7 @@ def test_a_hundred_different_events_are_all_written(make) -> None:
 @pytest.mark.parametrize("kind", [QueryReceived, UserEventReceived])
 def test_a_messages_text_is_compared_but_not_written(kind) -> None:
     writer = Mock()
-    log = EventLog(writer, "info", sampling=(10.0, 1, 8), call_later=Mock()).bind("127.0.0.1:5001")
+    log = create_event_log(writer, LogSettings(repeat_burst=1)).bind("127.0.0.1:5001")
     for text in ("é1", "é2", "é3"):
         log.emit(kind(MEMBER, "deploy", text))
     lines = [json.loads(call.args[0]) for call in writer.write.call_args_list]
