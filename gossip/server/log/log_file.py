@@ -35,12 +35,10 @@ class LogFile(DescriptorDestination):
         self,
         path: str | os.PathLike[str],
         settings: LogSettings | None = None,
-        now: Callable[[], float] = time.time,
         may_rotate_shared: Callable[[], bool] = lambda: True,
     ) -> None:
         self._path = Path(path).expanduser()
         self._settings = settings
-        self._now = now
         self._may_rotate_shared = may_rotate_shared
         self._fd = -1
         self._is_stale = False
@@ -94,7 +92,7 @@ class LogFile(DescriptorDestination):
         if is_other_file:
             self._start_new_line()
         self.is_regular = stat.S_ISREG(os.fstat(fd).st_mode)
-        self._created_at = self._now()
+        self._created_at = time.time()
         self._target: Path = self._path.resolve()  # the file, not a link to it
         is_rotatable = self.is_regular and not names_descriptor(self._path)
         self._limits = self._settings if is_rotatable else None
@@ -126,7 +124,7 @@ class LogFile(DescriptorDestination):
         """Rotate the file if it is too old, or if `size` more bytes would not fit."""
         if self._limits is None:
             return
-        now = self._now()
+        now = time.time()
         written = os.fstat(self._fd).st_size
         if not written or now < self._created_at:  # the first line, or the clock was set back
             self._created_at = now

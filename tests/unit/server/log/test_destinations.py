@@ -34,10 +34,13 @@ def lines(start: int, stop: int) -> list[bytes]:
 
 
 class Clock:
-    def __init__(self) -> None:
-        self.now = BORN
+    """Replaces the clock of log files until the end of the test."""
 
-    def __call__(self) -> float:
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.now = BORN
+        monkeypatch.setattr("gossip.server.log.log_file.time", self)
+
+    def time(self) -> float:
         return self.now
 
 
@@ -61,14 +64,14 @@ def test_a_line_above_the_size_limit_gets_its_own_file(tmp_path: Path) -> None:
     assert sizes == [2, 9001, 2]
 
 
-def test_rotates_by_age_across_restarts(tmp_path: Path) -> None:
-    clock, settings = Clock(), LogSettings(rotate_max_age_s=100)
+def test_rotates_by_age_across_restarts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    clock, settings = Clock(monkeypatch), LogSettings(rotate_max_age_s=100)
     path = tmp_path / "log"
-    first = LogFile(str(path), settings, clock)
+    first = LogFile(str(path), settings)
     first.put(lines(0, 2), never)
     first.close()
     clock.now += 99
-    second = LogFile(str(path), settings, clock)
+    second = LogFile(str(path), settings)
     second.put(lines(2, 3), never)
     assert not (tmp_path / "log.1").exists()
     clock.now += 1
@@ -78,9 +81,11 @@ def test_rotates_by_age_across_restarts(tmp_path: Path) -> None:
     assert event_numbers(path.read_bytes().splitlines()) == [3]
 
 
-def test_setting_the_clock_back_does_not_postpone_rotation_for_years(tmp_path: Path) -> None:
-    clock = Clock()
-    file = LogFile(str(tmp_path / "log"), LogSettings(rotate_max_age_s=100), clock)
+def test_setting_the_clock_back_does_not_postpone_rotation_for_years(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clock = Clock(monkeypatch)
+    file = LogFile(str(tmp_path / "log"), LogSettings(rotate_max_age_s=100))
     file.put(lines(0, 1), never)
     for passed in (-1e9, 99):
         clock.now += passed
@@ -92,9 +97,9 @@ def test_setting_the_clock_back_does_not_postpone_rotation_for_years(tmp_path: P
     assert (tmp_path / "log.1").exists()
 
 
-def test_without_an_age_limit_rotates_by_size_only(tmp_path: Path) -> None:
-    clock = Clock()
-    file = LogFile(str(tmp_path / "log"), LogSettings(), clock)
+def test_without_an_age_limit_rotates_by_size_only(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = Clock(monkeypatch)
+    file = LogFile(str(tmp_path / "log"), LogSettings())
     file.put(lines(0, 1), never)
     clock.now += 1e9
     file.put(lines(1, 2), never)

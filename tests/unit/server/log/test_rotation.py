@@ -253,9 +253,11 @@ def test_logrotate_decides_the_mode_only_if_it_creates_the_file(
     assert (path.read_bytes(), path.stat().st_mode & 0o777) == (b"new\n", mode)
 
 
-def test_a_truncated_file_is_as_old_as_its_new_first_line(path: Path) -> None:
-    clock = Clock()
-    with closing(LogFile(path, LogSettings(rotate_max_age_s=100), clock)) as file:
+def test_a_truncated_file_is_as_old_as_its_new_first_line(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clock = Clock(monkeypatch)
+    with closing(LogFile(path, LogSettings(rotate_max_age_s=100))) as file:
         clock.now += 100
         os.truncate(path, 0)
         file.put([b"a\n"], never)
