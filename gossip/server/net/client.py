@@ -66,14 +66,12 @@ def send_request(
     """
     deadline = monotonic() + timeout_s
     transports = tls.transports_for(peer) if tls is not None else (None,)
-    tried: list[Transport | None] = []
     for transport in transports:
-        tried.append(transport)
         result = send_request_via(peer, transport, request, stop_prefix, limits, deadline, source)
         if not isinstance(result, RequestFailure) or result.reason not in FALLBACK_REASONS:
             break
     if tls is not None:  # record failures too: a peer that is down may use TLS when it returns
-        tls.record_outcome(peer, tried, is_answered=isinstance(result, RawReply))
+        tls.record_outcome(peer, transport, is_answered=isinstance(result, RawReply))
     return result
 
 
@@ -268,7 +266,8 @@ def failure_from_error(error: OSError, received: int = 0) -> RequestFailure:
         return RequestFailure("unreachable", received, detail=error.strerror)
     if error.errno in _LOCAL_ERRORS:
         return RequestFailure(_LOCAL_ERRORS[error.errno], received, is_local=True)
-    return RequestFailure(_PEER_ERRORS.get(error.errno or 0, _errno_name(error)), received)
+    errno_name = errno.errorcode.get(error.errno or 0, "os_error").lower()  # such as "eacces"
+    return RequestFailure(_PEER_ERRORS.get(error.errno or 0, errno_name), received)
 
 
 def _read_reply(connection: Connection, reader: ReplyReader, quiet_s: float, deadline: float) -> ReplyEnd:
@@ -294,8 +293,3 @@ def _read_reply(connection: Connection, reader: ReplyReader, quiet_s: float, dea
         end = reader.feed(chunk)
         if end is not None:
             return end
-
-
-def _errno_name(error: OSError) -> str:
-    """Return the symbolic errno in lower case, such as "eacces", or "os_error" if there is none."""
-    return errno.errorcode.get(error.errno or 0, "os_error").lower()

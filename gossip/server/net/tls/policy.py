@@ -187,14 +187,13 @@ class TlsPolicy:
         """Try TLS first for the next request to `peer`, even if it has just answered in plain text."""
         self._plain_until.pop(peer, None)
 
-    def record_outcome(self, peer: Address, tried: Sequence[Transport | None], *, is_answered: bool) -> None:
-        """Remember which of the `tried` transports worked (the last, if `is_answered`), to try it first next
-        time.
+    def record_outcome(self, peer: Address, transport: Transport | None, *, is_answered: bool) -> None:
+        """Remember whether `peer` answered over the last `transport` tried, to try that first next time.
 
         A fallback to plain text is remembered for `tls.plain_again_s`.
         """
         now = monotonic()
-        is_plain = tried[-1] is None and is_answered
+        is_plain = transport is None and is_answered
         if is_answered and not is_plain:
             self._remember_tls_peer(peer)
         if is_plain and self._plain_until.get(peer, 0.0) > now:

@@ -106,12 +106,12 @@ def test_a_certificate_without_alternative_names_covers_no_address(settings, soc
 def test_only_an_answer_over_tls_marks_a_peer_as_using_tls(settings):
     tls = TlsParty(replace(settings, mode="prefer")).tls
     tls.forget_plaintext(PEER)
-    for tried, is_answered, uses_tls in (
-        ([tls.client_handshake], False, False),
-        ([tls.client_handshake], True, True),
-        ([tls.client_handshake, None], False, True),
-        ([tls.client_handshake, None], True, False),
-        ([None], True, False),
+    for transport, is_answered, uses_tls in (
+        (tls.client_handshake, False, False),
+        (tls.client_handshake, True, True),
+        (None, False, True),
+        (None, True, False),
+        (None, True, False),  # now as a known plaintext peer
     ):
-        tls.record_outcome(PEER, tried, is_answered=is_answered)
+        tls.record_outcome(PEER, transport, is_answered=is_answered)
         assert tls.peer_uses_tls(PEER) is uses_tls

@@ -291,7 +291,7 @@ def test_a_peer_that_has_moved_to_tls_since_is_pulled_by_tls_within_the_same_pul
     with running_tls_listener(
         TlsParty(with_short_handshake(write_tls_files(tmp_path / "n2"))), lambda *_: TABLE
     ) as address:
-        prefers.tls.record_outcome(address, [None], is_answered=True)
+        prefers.tls.record_outcome(address, None, is_answered=True)
         assert prefers.pull(address) == whole(TABLE)
         assert prefers.tls.transports_for(address)[0] is not None
 
@@ -345,6 +345,6 @@ def test_cache_of_plaintext_peers_is_bounded(ours: TlsSettings, tmp_path: Path) 
     tls = TlsParty(write_tls_files(tmp_path / "n2", mode="prefer")).tls
     peers = [Address("10.0.0.1", port) for port in range(1, 5001)]
     for peer in peers:
-        tls.record_outcome(peer, [None], is_answered=True)
+        tls.record_outcome(peer, None, is_answered=True)
     ways = [tls.transports_for(peer)[0] is None for peer in peers]
     assert (sum(ways), ways[0], ways[-1]) == (4096, False, True)
