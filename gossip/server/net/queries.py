@@ -85,10 +85,10 @@ def serve_query(connection: Connection, handler: Callable[[], bytes], timeout_s:
         result = handling.get()
     finally:
         disconnect.kill()
-    if isinstance(result, gevent.GreenletExit):
-        connection.close()
-    else:
-        send_response(connection, result, timeout_s)
+    with closing(connection):
+        if not isinstance(result, gevent.GreenletExit):
+            connection.settimeout(timeout_s)
+            connection.sendall(_encode_response(result))
 
 
 def _wait_for_disconnect(connection: Connection) -> None:
@@ -98,15 +98,11 @@ def _wait_for_disconnect(connection: Connection) -> None:
         connection.recv(1)
 
 
-def send_response(connection: Connection, answer: bytes | QueryError, timeout_s: float) -> None:
-    """Send an answer, or an error truncated to its limit, and close the connection. Raise OSError."""
+def _encode_response(answer: bytes | QueryError) -> bytes:
+    """Encode an answer, or an error truncated to its limit."""
     if isinstance(answer, QueryError):
-        data = b"#none %s\n" % printable(str(answer)).encode("utf-8")[:_REASON_BYTES]
-    else:
-        data = b"#answer %d\n%s" % (len(answer), answer)
-    with closing(connection):
-        connection.settimeout(timeout_s)
-        connection.sendall(data)
+        return b"#none %s\n" % printable(str(answer)).encode("utf-8")[:_REASON_BYTES]
+    return b"#answer %d\n%s" % (len(answer), answer)
 
 
 def _read_response(connection: Connection, deadline: float, max_bytes: int) -> bytes | None:
