@@ -178,11 +178,7 @@ class Driver:
             self._supervisor.log.emit(ProcessPaused(round(gap_s, 1)))
 
     def _accept(
-        self,
-        connection: Connection,
-        client_ip: str,
-        hello: bytes,
-        certificate_ips: frozenset[str] | None = None,
+        self, connection: Connection, client_ip: str, hello: bytes, certificate_ips: frozenset[str] | None
     ) -> None:
         """Take over an inbound connection from a listener, and serve its stream or query in a greenlet.
 

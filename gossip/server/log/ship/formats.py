@@ -58,7 +58,9 @@ def encode_batch(
             data = b"".join(lines)
         case _:
             assert_never(sink.format)
-    return [_gzip(data) if sink.is_http and sink.option("gzip") != "no" else data]
+    if sink.is_http and sink.option("gzip") != "no":
+        data = gzip.compress(data, _GZIP_LEVEL, mtime=0)
+    return [data]
 
 
 def _frame_syslog(sink: Sink, hostname: str, lines: Sequence[bytes]) -> Sequence[bytes]:
@@ -129,7 +131,3 @@ def _loki_push(sink: Sink, lines: Sequence[bytes], is_early: bool) -> dict[str, 
             own["early"] = "yes"
         streams.append({"stream": own, "values": found})
     return {"streams": streams}
-
-
-def _gzip(data: bytes) -> bytes:
-    return gzip.compress(data, _GZIP_LEVEL, mtime=0)

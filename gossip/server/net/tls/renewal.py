@@ -80,7 +80,7 @@ class FileWatch:
         """Return whether the files are as at the previous poll. If not, an issuer may still be writing."""
         previous = self._polled
         with suppress(DiskHungError):  # no change is known, so the loaded files stay in use
-            self._polled = self._read_versions()
+            self._polled = [call_disk(path, partial(_file_version, path)) for path in self._paths]
         return self._polled == previous
 
     def take_change(self) -> bool:
@@ -88,9 +88,6 @@ class FileWatch:
         is_changed = self._polled != self._reported
         self._reported = self._polled
         return is_changed
-
-    def _read_versions(self) -> list[tuple[int, ...]]:
-        return [call_disk(path, partial(_file_version, path)) for path in self._paths]
 
 
 def _file_version(path: str) -> tuple[int, ...]:
