@@ -9,7 +9,6 @@ from collections.abc import Callable
 from gevent.lock import Semaphore
 from msgspec import UNSET
 
-from gossip.core.settings import LiveSettings
 from gossip.core.wire.address import Address
 from gossip.server.api import JoinState, NodeApi
 from gossip.server.commands.overview import build_overview
@@ -25,16 +24,9 @@ class SharedOverview:
     A client therefore never receives an overview that is older than its request.
     """
 
-    def __init__(
-        self,
-        node: NodeApi,
-        settings: LiveSettings,
-        readiness: Readiness,
-        list_unverified: Callable[[], list[str]],
-    ) -> None:
+    def __init__(self, node: NodeApi, readiness: Readiness, list_unverified: Callable[[], list[str]]) -> None:
         self._node = node
         self._readiness = readiness
-        self._settings = settings
         self._list_unverified = list_unverified
         self._lock = Semaphore()
         self._builds_begun = 0
@@ -52,7 +44,7 @@ class SharedOverview:
                 join_state = self._readiness.find_join_state()
                 is_unreached = join_state is JoinState.UNREACHED
                 unverified = self._list_unverified()
-                allow = self._settings.current.gossip.allow or UNSET
+                allow = self._node.config.current.gossip.allow or UNSET
                 message = protocol.OverviewMessage(
                     0,
                     build_overview(self._node),
