@@ -17,8 +17,8 @@ from gossip.common.config.loader import ConfigError, ConfigSource
 from gossip.common.util.python_settings import keep_settings_across_exec
 from gossip.common.util.terminal import flush_output, print_error
 from gossip.core.snapshot import Snapshot
-from gossip.core.views.models import filter_former_members
 from gossip.core.wire.address import Address
+from gossip.server.commands.overview import list_known_hosts
 from gossip.server.daemon import Daemon
 from gossip.server.log.daemon_events import AddressOutdated, ConfigWarning
 from gossip.server.log.queued_stream import queue_standard_error
@@ -31,8 +31,7 @@ _FORMER_IP = "_GOSSIPD_FORMER_IP"  # passed to the next start, which may have no
 
 
 def _list_member_ips(daemon: Daemon) -> list[str]:
-    views = [*daemon.members(), *filter_former_members(daemon.blacklist())]
-    return [view.entry.address.host for view in views if not view.is_own]
+    return [view.entry.address.host for view in list_known_hosts(daemon) if not view.is_own]
 
 
 class AddressWatch:

@@ -14,13 +14,12 @@ from gossip.common.presentation.outage_text import list_names
 from gossip.common.presentation.phrases import escape_text
 from gossip.common.util.typos import did_you_mean, find_similar, find_tag_typo
 from gossip.core.text import normalize_text
-from gossip.core.views.models import filter_former_members
 from gossip.core.wire.address import Address, normalize_host_port
 from gossip.server.api import NodeApi
 from gossip.server.commands import as_json, as_text, completion
 from gossip.server.commands.arguments import parse_tag_argument, resolve_node
 from gossip.server.commands.as_text import StyledLine, escape_input, format_state
-from gossip.server.commands.overview import local_display_name
+from gossip.server.commands.overview import list_known_hosts, local_display_name
 from gossip.server.commands.registry import (
     ANY,
     CHANGE,
@@ -182,8 +181,7 @@ def _drain(node: NodeApi, args: list[str]) -> CommandResult:
     Refuse a reason that begins with a selection, because the user probably meant to drain those hosts.
     """
     reason = normalize_text(" ".join(args))
-    hosts = [*node.members(), *filter_former_members(node.blacklist())]
-    if selection := find_leading_selection(reason, hosts):
+    if selection := find_leading_selection(reason, list_known_hosts(node)):
         raise CommandError(
             f"drain applies only to {local_display_name(node)}; run it in the shell of "
             f"{escape_text(selection)}, or begin the reason with another word"

@@ -18,6 +18,7 @@ from gossip.core.text import format_count
 from gossip.core.views.models import MemberView, filter_former_members
 from gossip.server.api import NodeApi
 from gossip.server.commands import as_text
+from gossip.server.commands.overview import list_known_hosts
 
 
 class Suggestion(Struct, frozen=True):
@@ -188,8 +189,9 @@ def complete_departed(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
 
 def complete_member_name(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:
     """Suggest the names of current and former members."""
-    everyone = [*node.members(), *filter_former_members(node.blacklist())]
-    return [Suggestion(name, "") for name in sorted({view.name for view in everyone if view.name})]
+    return [
+        Suggestion(name, "") for name in sorted({view.name for view in list_known_hosts(node) if view.name})
+    ]
 
 
 def complete_selection(node: NodeApi, before: Sequence[str]) -> list[Suggestion]:

@@ -8,7 +8,7 @@ from gossip.common.presentation.phrases import escape_text
 from gossip.common.util.slices import in_slices
 from gossip.core.events import Event, NoInboundConnections
 from gossip.core.membership.tombstones import TombstoneStatus
-from gossip.core.views.models import ConvergenceView, MemberView
+from gossip.core.views.models import ConvergenceView, MemberView, filter_former_members
 from gossip.core.wire.address import Address
 from gossip.server.api import NodeApi
 from gossip.server.commands import notices
@@ -55,6 +55,11 @@ def build_overview(node: NodeApi) -> NodeOverview:
         tombstone_counts={**status.tombstones},
         displaced=tuple(view for view in tombstones if view.displaced),
     )
+
+
+def list_known_hosts(node: NodeApi) -> list[MemberView]:
+    """Return the current members, and then the former ones. May yield to other greenlets."""
+    return [*node.members(), *filter_former_members(node.blacklist())]
 
 
 def member_view_of(node: NodeApi, address: Address) -> MemberView:

@@ -11,11 +11,12 @@ import msgspec
 from gossip.common.presentation.member_text import Label, describe_tombstone, format_label
 from gossip.common.presentation.phrases import escape_text
 from gossip.common.util.slices import in_slices, yield_if_due
-from gossip.core.views.models import MemberView, filter_former_members
+from gossip.core.views.models import MemberView
 from gossip.core.wire.read_answer import READ_FORM, ReadAnswer, parse_read_answer
 from gossip.server.api import NodeApi, QueryResponse
 from gossip.server.commands import as_json
 from gossip.server.commands.as_text import BAD, DATA, OWN, SUSPECT, StyledLine, escape_input
+from gossip.server.commands.overview import list_known_hosts
 from gossip.server.commands.registry import CommandError, CommandResult, UsageError
 from gossip.server.commands.selection import select_to_read
 
@@ -30,7 +31,7 @@ def run_on_members(
     node: NodeApi, name: str, args: Sequence[str], options: Mapping[str, Any], words: Sequence[str]
 ) -> CommandResult:
     """Run the command `name` on the hosts that `words` select. It succeeds only if all of them answer."""
-    everyone = [*node.members(), *filter_former_members(node.blacklist())]
+    everyone = list_known_hosts(node)
     hosts = select_to_read(everyone, words)
     live = [view for view in hosts if view.tombstone_status is None]
     max_bytes = min(_ANSWER_BYTES_MAX, max(_ANSWER_BYTES_MIN, _ALL_ANSWERS_BYTES // max(1, len(live))))
