@@ -26,12 +26,10 @@ from gossip.server.commands.registry import (
     MAYBE_ONE,
     ONE,
     STATE_RULE,
-    Command,
     CommandError,
     CommandResult,
     UsageError,
     command,
-    register_command,
 )
 from gossip.server.commands.selection_words import find_leading_selection
 from gossip.server.problems.listing import list_drain_warnings
@@ -119,9 +117,7 @@ def _set_digit(digit: int, node: NodeApi, args: list[str]) -> CommandResult:
 
 
 for _digit in range(10):
-    register_command(
-        Command(str(_digit), "0 .. 9", "set this node's state", partial(_set_digit, _digit), group=CHANGE)
-    )
+    _change_command("0 .. 9", "set this node's state", name=str(_digit))(partial(_set_digit, _digit))
 
 
 @_change_command(

@@ -124,11 +124,9 @@ def _suggest_next_word(
     """
     args, unused, pending_option = _classify_words(command, before)
     if pending_option is not None:
-        return (
-            pending_option.completer(node, args)
-            if pending_option.completer
-            else [Suggestion(one, "") for one in pending_option.choices]
-        )
+        if pending_option.completer:
+            return pending_option.completer(node, args)
+        return [Suggestion(one, "") for one in pending_option.choices]
     options = [Suggestion(f"--{one.name}" + (" " if one.metavar else ""), one.description) for one in unused]
     if command.completer is None or len(args) >= command.arity[1] or last.startswith("-"):
         return options

@@ -64,11 +64,9 @@ def _member_notice(event: events.Event, label_of: Callable[[Address], str]) -> s
     match event:
         case events.StateChanged():
             now = f"{_member_label(event.member, event.name)} --> {event.state}"
-            return (
-                now
-                if is_authentic_source(event.source)
-                else f"{now}, reported by {escape_text(event.source)}"
-            )
+            if is_authentic_source(event.source):
+                return now
+            return f"{now}, reported by {escape_text(event.source)}"
         case events.MemberAdded():
             return f"{_member_label(event.member, event.name)} has joined with state {event.state}"
         case events.HintDisproved():

@@ -17,12 +17,9 @@ def format_query_response(response: QueryResponse) -> list[StyledLine]:
     text_lines = [printable(line) for line in response.text.splitlines()] or ["(no text)"]
     if response.is_truncated:
         text_lines.append(f"(truncated: an answer has at most {MAX_ANSWER_BYTES} bytes)")
-    lines = (
-        [f"{name}: {text_lines[0]}"]
-        if len(text_lines) == 1
-        else [f"{name}:", *(f"  {line}" for line in text_lines)]
-    )
-    return [StyledLine(line, DATA) for line in lines]
+    if len(text_lines) == 1:
+        return [StyledLine(f"{name}: {text_lines[0]}", DATA)]
+    return [StyledLine(f"{name}:", DATA), *(StyledLine(f"  {line}", DATA) for line in text_lines)]
 
 
 def format_query_failures(failed: Iterable[QueryResponse]) -> Iterator[str]:

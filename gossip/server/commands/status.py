@@ -104,13 +104,12 @@ def status_fields(node: NodeApi, state: ClusterState | None) -> as_json.JsonObje
     plaintext = node.plaintext_members()
     checks = resolve_health_checks(settings.checks, settings.health)
     problems = list_problems(node, [] if state is None else find_host_problems(state))
-    outages: Sequence[Outage] = (
-        [] if state is None else [each for each in state.outages if each.kind != OutageKind.ABSENT]
-    )
-    if state is not None and any(view.starting for view in state.members):
-        outages = read_cluster_state(node, state.wall).outages  # with the checks that are starting
+    outages: Sequence[Outage] = ()
     health = None
     if state is not None:
+        outages = [each for each in state.outages if each.kind != OutageKind.ABSENT]
+        if any(view.starting for view in state.members):
+            outages = read_cluster_state(node, state.wall).outages  # with the checks that are starting
         health = _count_by_health([*state.members, *state.tombstones], member_text.format_label_key)
     return {
         **as_json.entry_fields(status.own),

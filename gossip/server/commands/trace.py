@@ -40,7 +40,6 @@ _FIELD_FORMATTERS: Mapping[str, Callable[[Any], str]] = {
     "source": lambda value: as_text.format_source(str(value)),
     "tags": as_text.format_tags,
     "taken": lambda value: f"{value} accepted",
-    "timestamp": lambda value: f"timestamp {value}",
 }
 
 
@@ -53,11 +52,9 @@ def format_traced_event(
     """
     if not event_concerns(event, address, own):
         return None
-    return (
-        format_event_json(event, wall, own)
-        if json
-        else as_text.style_event_line(event, format_event_text(event, address, wall))
-    )
+    if json:
+        return format_event_json(event, wall, own)
+    return as_text.style_event_line(event, format_event_text(event, address, wall))
 
 
 def is_published_event(event: events.Event) -> bool:
@@ -112,8 +109,6 @@ def _format_field(field: str, value: object, address: Address) -> str:
         return f"{field[:-2].replace('_', ' ')} {format_duration(value)}"
     if value is True:
         return field.replace("_", " ")
-    return escape_text(
-        _FIELD_FORMATTERS[field](value)
-        if field in _FIELD_FORMATTERS
-        else f"{field.replace('_', ' ')} {value}"
-    )
+    if field in _FIELD_FORMATTERS:
+        return escape_text(_FIELD_FORMATTERS[field](value))
+    return escape_text(f"{field.replace('_', ' ')} {value}")
