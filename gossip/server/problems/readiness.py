@@ -63,10 +63,6 @@ class Readiness:
         """Whether `node.join` leads to another node. A first node may list its own host name."""
         return bool(self._seeds) and not self._node.status().is_bootstrap
 
-    @property
-    def _interval_s(self) -> float:
-        return self._settings.current.gossip.interval_s
-
     def handle_event(self, event: Event) -> None:
         """Record the first successful pull and the latest join and TLS errors. Never blocks."""
         match event:
@@ -118,9 +114,10 @@ class Readiness:
         """Return why the node is unhealthy (a greenlet crashed, or gossip rounds have stalled), or None."""
         if self._node.exit_status:
             return "an internal task crashed; look for greenlet_crashed or hub_error in the log"
-        stall_limit_s = max(_STALL_S_MIN, _STALL_ROUNDS * self._interval_s)
+        interval_s = self._settings.current.gossip.interval_s
+        stall_limit_s = max(_STALL_S_MIN, _STALL_ROUNDS * interval_s)
         if self._stalled_s > stall_limit_s and not self._node.stopping.is_set():
-            return f"no gossip round for {self._stalled_s:g} s; expected one every {self._interval_s:g} s"
+            return f"no gossip round for {self._stalled_s:g} s; expected one every {interval_s:g} s"
         return None
 
     def why_not_ready(self) -> str | None:
