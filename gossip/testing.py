@@ -74,7 +74,6 @@ class World:
         self._sim = sim.SimulatedWorld(seed)
         self._started_at = time()
         self._nodes: dict[Address, _SimulatedSession] = {}
-        self._clusters: list[Cluster] = []  # keeps each Cluster alive even if the test drops it
         self._numbers = count(1)
         self._lock = RLock()  # the program under test may use threads
         self._sim.observe(lambda actor, event, _: self._nodes[actor.address].handle_event(event))
@@ -118,9 +117,7 @@ class World:
             pairs = [*product(others, [address]), *product([address], others)]
             self._wait_until(lambda: all(self._is_healthy(*pair) for pair in pairs))
             node.sync_members()
-            cluster = Cluster.from_session(node)
-            self._clusters.append(cluster)
-            return cluster
+            return Cluster.from_session(node)
 
     def kill(self, program: Cluster) -> None:
         """Kill a program's node, like `kill -9`. Return once all other nodes have declared it dead."""
