@@ -41,8 +41,3 @@ def is_failing(member: CheckReport[Check]) -> bool:
     if not member.failing or member.more_failing:
         return bool(member.more_failing)
     return any(check.affects != () for check in list_unexcused_checks(member))
-
-
-def is_only_starting(member: CheckReport[Check]) -> bool:
-    """Return whether a check has not passed since the member started, and no failure counts yet."""
-    return bool(member.starting) and not is_failing(member)

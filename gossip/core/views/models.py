@@ -16,7 +16,7 @@ from gossip.core.events import JoinFailed
 from gossip.core.host import DisplacedHost, HostId
 from gossip.core.membership.presumption import Presumption
 from gossip.core.membership.tombstones import TombstoneStatus
-from gossip.core.views.check_rules import is_only_starting
+from gossip.core.views.check_rules import is_failing
 from gossip.core.views.provenance import ProvenanceEntry
 from gossip.core.views.selection import (
     LIVE_STATUSES,
@@ -133,7 +133,7 @@ class MemberView(Struct, frozen=True, dict=True, rename=_RELEASED_KEYS):
     @property
     def is_only_starting(self) -> bool:
         """Whether the member is starting, and only advisory checks have failed for longer than they may."""
-        return is_only_starting(self)
+        return bool(self.starting) and not is_failing(self)
 
     @property
     def is_distrusted(self) -> bool:
