@@ -13,12 +13,12 @@ from gossip.core.wire.reply import RawReply, RequestFailure
 from gossip.lab.sim.network import PullCallback, PullOutcome, run_pull
 from gossip.lab.sim.node import Endpoint, SimNode
 from gossip.lab.sim.scenario import Links
-from gossip.lab.sim.world import SimulatedWorld
 from tools.cpu_model.cpu import CpuLimit, SharedCpus
 from tools.cpu_model.handshakes import ConnectCallback, Handshakes
+from tools.scripted_world import ScriptedWorld
 
 
-class CpuLimitedWorld(SimulatedWorld):
+class CpuLimitedWorld(ScriptedWorld):
     """A world whose nodes share the cores of `cpu_limit` (`cpu.py`), and connect as in `handshakes.py`."""
 
     can_overload = True

@@ -34,6 +34,7 @@ from gossip.lab.sim.network import block_between
 from gossip.lab.sim.node import SimNode
 from gossip.lab.sim.roster import Roster
 from gossip.lab.sim.scenario import Clocks, Scenario, Stop
+from tools.scripted_world import ScriptedNode
 from tools.search.bindings import BindingAttacks
 from tools.search.invariants import DETECTION_DEADLINE_S, ObservedWorld, SearchInvariants
 from tools.search.open_attacks import run_open_attack
@@ -262,6 +263,7 @@ class SearchCluster:
             cut = self._reply_rng.choice([len(reply), len(reply), self._reply_rng.randrange(len(reply) + 1)])
             return reply[:cut] + liar.make_lie(self._reply_rng)
 
+        assert isinstance(sim_node, ScriptedNode)
         sim_node.reply_filter = filter_reply
 
     # Steps that affect honest nodes.

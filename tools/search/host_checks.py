@@ -16,7 +16,7 @@ from gossip.core.views.models import MemberView, filter_former_members
 from gossip.core.views.selection import Policy, Query, select
 from gossip.features.alerts.incidents import Incident
 from gossip.lab.sim.node import SimNode
-from gossip.lab.sim.world import SimulatedWorld
+from tools.scripted_world import ScriptedWorld
 from tools.search.host_hooks import RUN_TAG, ListingHook, SimulatedHooks, identify, list_members, read_listing
 from tools.search.host_outputs import Consumer, Kind, Outputs, Report
 from tools.search.host_sequences import ReportSequence, Run, require
@@ -56,7 +56,7 @@ class Process(Run):
 
     def __init__(
         self,
-        world: SimulatedWorld,
+        world: ScriptedWorld,
         sim_node: SimNode,
         host: Host,
         disk: Disk | None,

@@ -11,7 +11,7 @@ from gossip.core.events import ADDRESS_TAKEN
 from gossip.core.wire.address import Address
 from gossip.lab.sim.invariants import InvariantViolation
 from gossip.lab.sim.node import SimNode
-from gossip.lab.sim.world import SimulatedWorld
+from tools.scripted_world import ScriptedWorld
 from tools.search.host_outputs import Consumer, Kind, Report
 
 IN_FLIGHT_S = 0.5  # no line or reply takes longer
@@ -44,7 +44,7 @@ class Run:
         return self.stopped_at == inf
 
 
-def list_neighbours(world: SimulatedWorld, sim_node: SimNode, for_s: float = 0.0) -> list[SimNode]:
+def list_neighbours(world: ScriptedWorld, sim_node: SimNode, for_s: float = 0.0) -> list[SimNode]:
     """Return the nodes with which a node has had a working stream for at least `for_s` seconds."""
     ends = (end for end in world.streams.list_far_ends(sim_node) if end.opened_at <= world.now - for_s)
     peers = (end.owner for end in ends if end.owner.alive)
@@ -54,7 +54,7 @@ def list_neighbours(world: SimulatedWorld, sim_node: SimNode, for_s: float = 0.0
 class ReportSequence:
     """What one consumer on the node `observer` has received so far."""
 
-    def __init__(self, world: SimulatedWorld, observer: Run) -> None:
+    def __init__(self, world: ScriptedWorld, observer: Run) -> None:
         self._world = world
         self._observer = observer
         self.listed: dict[Address, Run] = {}

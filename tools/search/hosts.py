@@ -31,9 +31,9 @@ from gossip.lab.sim.invariants import InvariantViolation
 from gossip.lab.sim.network import PullCallback, PullOutcome, block_between
 from gossip.lab.sim.node import Endpoint, SimNode
 from gossip.lab.sim.roster import make_node_address
-from gossip.lab.sim.world import SimulatedWorld
 from gossip.server.older_formats import origin_of
 from tools.cpu_model.cpu import CpuLimit, SharedCpus
+from tools.scripted_world import ScriptedWorld
 from tools.search.host_checks import Disk, Host, Process
 from tools.search.host_hooks import RUN_TAG
 from tools.search.host_sequences import IN_FLIGHT_S, list_neighbours, require
@@ -53,7 +53,7 @@ _QUOTAS = (0.002, 0.004, 0.02)  # shares of a core; tiny, because so are the clu
 _THROTTLED_S = 60  # discovery must answer within this time even under a quota
 
 
-class _World(SimulatedWorld):
+class _World(ScriptedWorld):
     """A world in which the result of a request takes up to `reply_delay_s` longer than lines on a stream."""
 
     def __init__(self, seed: int, reply_delay_s: float) -> None:

@@ -21,7 +21,7 @@ from gossip.core.wire.messages import REFUTE
 from gossip.core.wire.record import RECORD_PREFIX
 from gossip.lab.sim.invariants import InvariantViolation, SafetyChecker
 from gossip.lab.sim.node import SimNode
-from gossip.lab.sim.world import SimulatedWorld
+from tools.scripted_world import ScriptedWorld
 
 DETECTION_DEADLINE_S = 60.0  # every node must detect a death within this time
 _SETTLED_S = 30.0  # the grace period after a node starts
@@ -37,7 +37,7 @@ OBJECTS_MAX = 60_000  # per node
 MessageReceived = ev.UserEventReceived | ev.AlertNoticeReceived | ev.QueryReceived
 
 
-class ObservedWorld(SimulatedWorld):
+class ObservedWorld(ScriptedWorld):
     """A world that also passes each handler's output to the `on_output` listeners.
 
     A node in `lag_s` handles each timer and each input that much later, as on an overloaded host.

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from gossip.core.wire.address import Address
 from gossip.lab.sim.scenario import Scenario
-from gossip.lab.sim.world import SimulatedWorld
+from tools.scripted_world import ScriptedWorld
 from tools.search.setups import apply_setup
 from tools.search.shrink import remove_steps
 
@@ -29,7 +29,7 @@ _HEALING_S = 60.0
 _MAX_SHRINK_RUNS = 40
 
 
-class SeedWorld(SimulatedWorld):
+class SeedWorld(ScriptedWorld):
     """A world in which `SEED_NAME` resolves to `named`, and an address may lead to another host."""
 
     def __init__(self, seed: int) -> None:

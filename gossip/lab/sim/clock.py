@@ -48,12 +48,6 @@ class NodeClock:
         self.offset_s = offset_s
         self._rate = 1.0 + drift
         self._mono = 0.0
-        self._booted_at = 0.0
-
-    def boot(self, at: float) -> None:
-        """Count the monotonic clock from the virtual time `at`. The node must not be running."""
-        self._booted_at = at
-        self._mono = 0.0
 
     def read(self, now: float, mono: float = 0.0) -> Instant:
         """Return both clock readings at the virtual time `now`. The monotonic reading is at least `mono`.
@@ -61,9 +55,9 @@ class NodeClock:
         A timer passes its deadline as `mono`. Otherwise a rounding error could make the timer appear to fire
         early, and the node would set it again for ever.
         """
-        self._mono = max(self._mono, (now - self._booted_at) * self._rate, mono)
+        self._mono = max(self._mono, now * self._rate, mono)
         return Instant(EPOCH + self.offset_s + now * self._rate, self._mono)
 
     def to_virtual_time(self, mono: float) -> float:
         """Return the virtual time at which the monotonic clock shows `mono`."""
-        return self._booted_at + mono / self._rate
+        return mono / self._rate

@@ -49,12 +49,7 @@ class SimNode(Endpoint):
     frozen_for_s: float = 0.0  # the length of the last freeze
     deferred: list[Callable[[], None]] = field(default_factory=list)  # callbacks waiting for a thaw
     last_record: Record | None = None  # the last record reported to `SimulatedWorld.on_announce`
-    # Can inspect, alter or delay outgoing replies.
-    reply_filter: Callable[[bytes], bytes | Iterator[ReplyStep]] | None = None
 
     def build_reply(self, client_ip: str, request: bytes, now: Instant) -> bytes | Iterator[ReplyStep] | None:
-        """Return the core's reply, passed through `reply_filter` if it comes in one piece."""
-        answer = self.node.reply_to(client_ip, request, now)
-        if self.reply_filter is not None and isinstance(answer, bytes):
-            return self.reply_filter(answer)
-        return answer
+        """Return the core's reply."""
+        return self.node.reply_to(client_ip, request, now)

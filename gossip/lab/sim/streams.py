@@ -217,15 +217,6 @@ class SimulatedStreams:
         world.call_at(world.now + round_trip_s, connect)
         world.call_at(world.now + leave.late_s, partial(report, OfferOutcome.LATE))
 
-    def list_ids(self, sim_node: SimNode) -> list[int]:
-        """Return the ids of a node's open stream ends."""
-        return list(self._ends_by_owner[sim_node])
-
-    def list_far_ends(self, sim_node: SimNode) -> list[StreamEnd]:
-        """Return the peers' ends of a node's streams, unless the peer has refused or closed the stream."""
-        far_ends = (end.other for end in self._ends_by_owner[sim_node].values())
-        return [end for end in far_ends if end.is_open or end.is_lost]
-
     # Sending.
 
     def send(self, stream_id: int, data: bytes) -> None:

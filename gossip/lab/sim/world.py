@@ -53,6 +53,8 @@ class SimulatedWorld(Scheduler):
     """
 
     can_overload = False  # whether a node may be too busy to send its heartbeats
+    streams_class = SimulatedStreams
+    node_class = SimNode
 
     def __init__(self, seed: int, links: Links | None = None) -> None:
         super().__init__()
@@ -64,7 +66,7 @@ class SimulatedWorld(Scheduler):
         self.request_bytes = 0  # in the requests and hellos that they have answered
         self.pulls_outside: Counter[Address] = Counter()  # where no node of the cluster listens
         self.signatures = SeededSignatures(Random(f"{seed} keys"))
-        self.streams = SimulatedStreams(self, Random(f"{seed} heartbeats"))
+        self.streams = self.streams_class(self, Random(f"{seed} heartbeats"))
         self._rng = Random(f"{seed} nodes")
         self._routes: dict[Address, SimNode] = {}
         self._guests: dict[Address, Endpoint] = {}
@@ -75,7 +77,6 @@ class SimulatedWorld(Scheduler):
         self.on_start: list[NodeCallback] = []  # a node starts or restarts
         self.on_stop: list[NodeCallback] = []  # a node is about to be killed
         self.on_aliases: list[Callable[[tuple[Address, ...]], None]] = []  # a liar or guest gets addresses
-        self.on_send: list[Callable[[bytes], None]] = []  # a request line or stream data is sent
 
     @property
     def total_bytes(self) -> int:
@@ -121,7 +122,7 @@ class SimulatedWorld(Scheduler):
         """Create and start a node. Its start handler runs at the next `run_until`."""
         clock = clock or NodeClock()
         node = self._create_core(settings, address, clock, snapshot, binding)
-        sim_node = SimNode(
+        sim_node = self.node_class(
             address, settings, clock, binding=binding, node=node, up_since=self.now, snapshot=snapshot
         )
         self.nodes[address] = self._routes[address] = sim_node
@@ -188,13 +189,6 @@ class SimulatedWorld(Scheduler):
         self._guests[guest.address] = guest
         for listener in self.on_aliases:
             listener((guest.address,))
-
-    def stop(self, address: Address) -> None:
-        """Stop a node gracefully: it announces its leave, closes its streams and saves its snapshot."""
-        sim_node = self.nodes[address]
-        self.handle(sim_node, sim_node.node.handle_stop)
-        sim_node.snapshot = sim_node.node.snapshot(self.read_clock(sim_node))
-        self.kill(address)
 
     def kill(self, address: Address, *, silent: bool = False) -> None:
         """Stop a node without a leave. Connections to it are refused, or time out if `silent`."""
@@ -280,19 +274,14 @@ class SimulatedWorld(Scheduler):
         """Apply one effect of a node to the simulated network, timers or disk."""
         match effect:
             case SendRequest():
-                self._report_sent(effect.payload)
                 self._start_request(sim_node, effect)
             case fx.CancelRequest(peer):
                 self.call_at(self.now, sim_node.open_requests[peer])
             case fx.OpenStream(peer, hello):
-                self._report_sent(hello)
                 self.streams.dial(sim_node, peer, hello)
             case fx.SendLeave():
-                self._report_sent(effect.hello)
-                self._report_sent(effect.lines)
                 self.streams.send_leave(sim_node, effect)
             case fx.SendLines(stream, data):
-                self._report_sent(data)
                 self.streams.send(stream, data)
             case fx.CloseStream(stream):
                 self.streams.close(stream)
@@ -306,11 +295,6 @@ class SimulatedWorld(Scheduler):
                 found = self.resolve(sim_node.settings.node.join)
                 seeds = [seed for addresses in found.values() for seed in addresses]
                 self.handle(sim_node, partial(sim_node.node.handle_join, found=found), seeds)
-
-    def _report_sent(self, data: bytes) -> None:
-        """Pass outgoing bytes to the `on_send` listeners."""
-        for listener in self.on_send:
-            listener(data)
 
     def _start_request(self, sim_node: SimNode, request: SendRequest) -> None:
         """Count and send a node's request, and arrange for its core to receive the outcome."""

@@ -8,12 +8,12 @@ from gossip.core import events as ev
 from gossip.core.settings import NodeSettings, Settings
 from gossip.lab.sim.roster import Roster, make_node_address
 from gossip.lab.sim.scenario import Links, Scenario
-from gossip.lab.sim.world import SimulatedWorld
+from tools.scripted_world import ScriptedWorld
 
 SEED, OBSERVER, *OTHERS = map(make_node_address, range(1, 15))
 
 
-class Site(SimulatedWorld):
+class Site(ScriptedWorld):
     def __init__(self, seed=1):
         super().__init__(seed)
         self.launch(SEED, "seed")
@@ -61,7 +61,7 @@ def test_an_orderly_restart_of_a_site_causes_no_death(seed, reused):
 @pytest.mark.parametrize("seed", [1, 2, 3])
 @pytest.mark.parametrize("delay_s", [0.001, 0.05])
 def test_hosts_that_stop_together_have_all_left(seed, delay_s):
-    world = SimulatedWorld(seed, Links(delay_low_s=delay_s / 2, delay_high_s=delay_s))
+    world = ScriptedWorld(seed, Links(delay_low_s=delay_s / 2, delay_high_s=delay_s))
     roster = Roster(world, Scenario(nodes=20), Random(seed))
     roster.start()
     world.run_until(4)

@@ -13,7 +13,6 @@ from gossip.core.views.selection import DEPARTED_S
 from gossip.core.wire.address import Address
 from gossip.features.web.cluster_feed import build_service_rows
 from gossip.lab.sim.network import block_between, isolate
-from gossip.lab.sim.world import SimulatedWorld
 from gossip.ops.deploy.roll_plan import find_blocker, read_members
 from gossip.ops.follow.templates import Template
 from gossip.server.commands.registry import run_command
@@ -30,6 +29,7 @@ from tests.integration.features.test_services import (
 from tests.integration.server.test_directory import OWN, Outputs, act, make_settings
 from tests.support.doc_samples import prometheus_samples
 from tests.support.rows import decode_view
+from tools.scripted_world import ScriptedWorld
 
 ONE, TWO = Address("10.1.0.1", 5001), Address("10.1.0.2", 5001)
 SHOP = "services.shop={tags={role='web'}, port_tag='http', fallback_check='tcp://{address}'}"
@@ -41,7 +41,7 @@ class Site(Outputs):
     """Two web hosts and their observer. Every fallback check passes, unless its address is `broken`."""
 
     def __init__(self, *sets):
-        self.world = SimulatedWorld(1)
+        self.world = ScriptedWorld(1)
         self.world.add_node(make_settings(OWN, SHOP, "services.other.port_tag=http", *sets), OWN)
         self.broken = set()
         self.observe()
@@ -154,7 +154,7 @@ def test_a_failing_check_overrules_the_last_list():
     assert len(site.ask_dns("_redis._tcp.web.role")[1]) == 4, "an SRV and an A record for each host"
 
 
-@pytest.mark.parametrize("end", [SimulatedWorld.kill, SimulatedWorld.stop])
+@pytest.mark.parametrize("end", [ScriptedWorld.kill, ScriptedWorld.stop])
 def test_monitoring_keeps_a_lost_host_until_it_is_retired(end):
     def read_targets():
         rendered = Template("prometheus", {"port_tag": "http"}).render(
@@ -251,7 +251,7 @@ def test_a_leave_takes_a_host_out_for_ten_seconds(starting):
     assert site.watch(2) == ["2", "12"]
 
 
-@pytest.mark.parametrize("end", [SimulatedWorld.kill, SimulatedWorld.stop])
+@pytest.mark.parametrize("end", [ScriptedWorld.kill, ScriptedWorld.stop])
 def test_only_the_answers_of_the_service_change(end):
     def read_others():
         return (
@@ -277,7 +277,7 @@ def test_only_the_answers_of_the_service_change(end):
     assert find_blocker([hosts[str(ONE)], hosts[str(TWO)]], [hosts[str(TWO)]]).startswith("one is ")
 
 
-@pytest.mark.parametrize("end", [SimulatedWorld.kill, SimulatedWorld.stop])
+@pytest.mark.parametrize("end", [ScriptedWorld.kill, ScriptedWorld.stop])
 @pytest.mark.parametrize(
     "report",
     [("drain", ""), ("set_health_check_result", "app", "down"), ("set_starting_checks", {"app": ""})],

@@ -5,11 +5,11 @@ import pytest
 from gossip.features.alerts.formatting import AlertContext, compose_alert
 from gossip.features.alerts.incidents import Incident
 from gossip.features.alerts.scheduler import PendingAlert
-from gossip.lab.sim.world import SimulatedWorld
 from gossip.server.problems.cluster_state import read_alerting_state
 from gossip.server.problems.listing import find_host_problems
 from tests.integration.features.test_fallback_answers import ONE, TWO, Site
 from tests.integration.server.test_directory import OWN, act
+from tools.scripted_world import ScriptedWorld
 
 
 def read_wall(site):
@@ -21,7 +21,7 @@ def describe_drain(site):
     return next(each.detail for each in problems if each.kind == "drained")
 
 
-@pytest.mark.parametrize(("end", "status"), [(SimulatedWorld.kill, "dead"), (SimulatedWorld.stop, "left")])
+@pytest.mark.parametrize(("end", "status"), [(ScriptedWorld.kill, "dead"), (ScriptedWorld.stop, "left")])
 def test_a_drain_names_a_member_only_while_it_cannot_know(end, status):
     site = Site()
     act(site.world, TWO, "drain", "planned downtime")

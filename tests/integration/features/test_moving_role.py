@@ -7,8 +7,8 @@ import pytest
 from gossip.core.views.services import list_instances, select_instances
 from gossip.core.wire.address import Address
 from gossip.lab.sim.network import isolate
-from gossip.lab.sim.world import SimulatedWorld
 from tests.integration.server.test_directory import OWN, act, make_settings
+from tools.scripted_world import ScriptedWorld
 
 DATABASES = [Address(f"10.1.0.{number}", 5001) for number in (1, 2, 3)]
 SERVICE = "services.primary={tags={role='db'}, port_tag='writes', single=true}"
@@ -23,7 +23,7 @@ class Cluster:
 
     def __init__(self, seed):
         self.rng = Random(seed)
-        self.world = SimulatedWorld(seed)
+        self.world = ScriptedWorld(seed)
         self.holders = {DATABASES[0]}
         self.contests = 0  # how often a node would have listed two hosts without `single`
         for address in (OWN, *DATABASES):

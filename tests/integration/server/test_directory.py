@@ -18,12 +18,12 @@ from gossip.features.http.pages import HttpEndpoints
 from gossip.features.http.server import CLIENT_KEY
 from gossip.features.web.cluster_feed import ClusterFeed
 from gossip.lab.sim.network import isolate
-from gossip.lab.sim.world import SimulatedWorld
 from gossip.server import directory as directory_module
 from gossip.server.directory import Directory, Index
 from gossip.server.problems.cluster_state import report_services
 from gossip.server.problems.listing import read_problems
 from tests.support.fake_node import FakeNodeApi, build_directory
+from tools.scripted_world import ScriptedWorld
 
 OWN, *POOL = (Address(f"10.0.0.{number}", 5001) for number in range(1, 7))
 SERVICES = ["services.shop={tags={role='web'}, port_tag='http'}", "services.db.tags=role=db"]
@@ -131,7 +131,7 @@ def take_step(world, rng):
 
 
 def start_world(seed=1):
-    world = SimulatedWorld(seed)
+    world = ScriptedWorld(seed)
     world.add_node(make_settings(OWN, *SERVICES, "notify.left_after_s=30"), OWN)
     return world, Outputs(world, follow=True)
 

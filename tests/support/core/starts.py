@@ -7,7 +7,7 @@ from gossip.core.wire.entry import Entry
 from gossip.lab.sim.clock import NodeClock
 from gossip.lab.sim.node import Endpoint
 from gossip.lab.sim.roster import make_node_address as address_of
-from gossip.lab.sim.world import SimulatedWorld
+from tools.scripted_world import ScriptedWorld
 
 _STEP_S = 0.05
 
@@ -26,7 +26,7 @@ class LegacyPeer(Endpoint):
         return self.table
 
 
-class StartingWorld(SimulatedWorld):
+class StartingWorld(ScriptedWorld):
     """Nodes are numbered from 1. The verdict is read after every handler, so no moment is missed."""
 
     def __init__(self, *args, **kwargs):

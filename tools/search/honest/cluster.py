@@ -4,9 +4,10 @@ from functools import partial
 from math import inf
 from random import Random
 
+from gossip.core.effects import Instant
 from gossip.core.settings import ExplainSettings, GossipSettings, NodeSettings, Settings, TlsSettings
 from gossip.core.wire.address import Address
-from gossip.lab.sim.clock import NodeClock
+from gossip.lab.sim.clock import EPOCH, NodeClock
 from gossip.lab.sim.node import SimNode
 from gossip.lab.sim.roster import make_node_address
 from gossip.lab.sim.scenario import Links
@@ -58,6 +59,24 @@ def _choose_cpu_limit(plan: Plan) -> CpuLimit:
     )
 
 
+class _HostClock(NodeClock):
+    """Clocks whose monotonic reading counts from the host's last boot."""
+
+    _booted_at = 0.0
+
+    def boot(self, at: float) -> None:
+        """Count the monotonic clock from the virtual time `at`. The node must not be running."""
+        self._booted_at = at
+        self._mono = 0.0
+
+    def read(self, now: float, mono: float = 0.0) -> Instant:
+        since_boot = super().read(now - self._booted_at, mono)
+        return Instant(EPOCH + self.offset_s + now * self._rate, since_boot.mono)
+
+    def to_virtual_time(self, mono: float) -> float:
+        return self._booted_at + super().to_virtual_time(mono)
+
+
 class HonestCluster:
     """The world of a plan, with every start, fault and repair scheduled. Run it with `world.run_until`."""
 
@@ -89,11 +108,11 @@ class HonestCluster:
         sim_node = self.world.nodes.get(self.addresses[node])
         return sim_node if sim_node is not None and sim_node.alive else None
 
-    def _draw_clock(self, node: int) -> NodeClock:
+    def _draw_clock(self, node: int) -> _HostClock:
         """Return a clock with a small error, on a host that has been up for some time."""
         rng = Random(f"{self.plan.random_seed} clock {node}")
         error_s = self.plan.clock_error_s
-        clock = NodeClock(rng.uniform(-error_s, error_s), rng.uniform(-_MAX_DRIFT, _MAX_DRIFT))
+        clock = _HostClock(rng.uniform(-error_s, error_s), rng.uniform(-_MAX_DRIFT, _MAX_DRIFT))
         clock.boot(-rng.uniform(0, _MAX_UPTIME_S))
         return clock
 
@@ -189,7 +208,7 @@ class HonestCluster:
             world.kill(sim_node.address, silent=fault.how == "power")
         world.thaw(sim_node.address)
         if fault.how == "power":
-            sim_node.clock.boot(world.now)
+            self._clocks[self.numbers[sim_node.address]].boot(world.now)
 
     def _join(self, sim_node: SimNode, target: Address) -> None:
         self.world.apply_output(sim_node, sim_node.node.connect(target, self.world.read_clock(sim_node)))

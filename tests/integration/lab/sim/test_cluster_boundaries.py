@@ -6,14 +6,14 @@ from msgspec.structs import replace
 from gossip.core import events as ev
 from gossip.core.wire.address import Address
 from gossip.lab.sim.network import isolate
-from gossip.lab.sim.world import SimulatedWorld
 from tests.support.core.harness import make_settings
+from tools.scripted_world import ScriptedWorld
 
 pytestmark = pytest.mark.parametrize("size", [2, 8])
 NEW, OTHER = Address("10.0.9.1", 5001), Address("10.0.9.2", 5001)
 
 
-class Site(SimulatedWorld):
+class Site(ScriptedWorld):
     """A formed cluster of named `hosts`. The first has no seeds, and is the seed of the others."""
 
     def __init__(self, size: int) -> None:

@@ -17,9 +17,9 @@ from gossip.core.wire.address import Address
 from gossip.core.wire.messages import ASK, PULL, SAME, encode_suspect
 from gossip.core.wire.record import parse_record, sign_record
 from gossip.core.wire.reply import ReplyEnd
-from gossip.lab.sim.world import SimulatedWorld
 from tests.support.core.harness import OUTSIDER, A, NodeHarness, events_of_type, make_settings, nth_address
 from tests.support.simulated_nodes import start_cluster
+from tools.scripted_world import ScriptedWorld
 
 HOUR_S = 3600
 ROUND_S = 3.0
@@ -34,7 +34,7 @@ class Request(NamedTuple):
     payload: bytes
 
 
-class ObservedWorld(SimulatedWorld):
+class ObservedWorld(ScriptedWorld):
     """A settled cluster whose last nodes are the `liars`. It records what the `honest` nodes do."""
 
     def __init__(self, honest, liars, seed=1, **sections):

@@ -13,14 +13,14 @@ from gossip.core.states import MemberState
 from gossip.core.wire.messages import encode_audit
 from gossip.lab.sim.roster import Roster
 from gossip.lab.sim.scenario import Scenario, Stop
-from gossip.lab.sim.world import SimulatedWorld
+from tools.scripted_world import ScriptedWorld
 from tools.search.setups import SETUPS, apply_setup
 
 CAUGHT = [name for name, attack in STRATEGIES.items() if attack.is_caught]
 GARBAGE = b"Gossiping something adversarial:)\n"
 
 
-class Cluster(SimulatedWorld):
+class Cluster(ScriptedWorld):
     """Nodes with data directories. The liar joins last, so it has few streams but those that it dialled."""
 
     def __init__(self, nodes, setup):

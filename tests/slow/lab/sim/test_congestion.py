@@ -15,10 +15,10 @@ from gossip.core.events import Event, MemberBlacklisted, PullFailed, PullFinishe
 from gossip.core.wire.address import Address
 from gossip.lab.sim.node import SimNode
 from gossip.lab.sim.roster import make_node_address
-from gossip.lab.sim.world import SimulatedWorld
 from tests.support.core.harness import make_settings
 from tools.cpu_model.cpu import CpuLimit
 from tools.cpu_model.world import CpuLimitedWorld
+from tools.scripted_world import ScriptedWorld
 
 # A slow host, so that 45 nodes overload it as 200 overload a real one.
 SLOW_HOST = CpuLimit(
@@ -63,7 +63,7 @@ class Cluster:
     """Nodes that require TLS and join through the first address, with counts of their events."""
 
     def __init__(self, addresses: Sequence[Address], limit: CpuLimit | None = None, seed: int = 1) -> None:
-        self.world = SimulatedWorld(seed) if limit is None else CpuLimitedWorld(seed, cpu_limit=limit)
+        self.world = ScriptedWorld(seed) if limit is None else CpuLimitedWorld(seed, cpu_limit=limit)
         self.addresses = addresses
         self.counts = Counter[type[Event]]()
         self.world.observe(self._count, PullFinished, PullFailed, MemberBlacklisted)

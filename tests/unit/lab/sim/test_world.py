@@ -8,13 +8,13 @@ from gossip.core.settings import Settings
 from gossip.lab.sim.network import SimNetwork
 from gossip.lab.sim.roster import make_node_address
 from gossip.lab.sim.scenario import Links
-from gossip.lab.sim.world import SimulatedWorld
 from tests.support.simulated_nodes import start_cluster
+from tools.scripted_world import ScriptedWorld
 
 
 def start_pair(kind):
     """Return a world with two connected nodes, and a list that receives the times of later events."""
-    world = SimulatedWorld(1)
+    world = ScriptedWorld(1)
     one, other = start_cluster(world, Settings(), 2)
     world.run_until(10)
     times = []
@@ -51,7 +51,7 @@ def test_a_refused_hello_is_a_failed_dial():
 
 
 def test_the_total_bytes_include_requests_and_hellos():
-    world = SimulatedWorld(1)
+    world = ScriptedWorld(1)
     sent = []
     world.on_send.append(sent.append)
     for sim_node in start_cluster(world, Settings(), 2):
