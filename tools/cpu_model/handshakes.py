@@ -20,9 +20,9 @@ from dataclasses import dataclass
 from gossip.core.wire.address import Address
 from gossip.core.wire.reply import RequestFailure
 from gossip.lab.sim.clock import Scheduler
-from gossip.lab.sim.network import SimNetwork
 from gossip.lab.sim.node import Endpoint
 from tools.cpu_model.cpu import SharedCpus
+from tools.cpu_model.network import PacketNetwork
 
 _FIRST_SYN_RETRY_S = 1.0
 _ADMITTED_AT_ONCE = 4
@@ -57,7 +57,7 @@ class _Attempt:
 class Handshakes:
     """Open the connections of a world. `accepted` counts the connections that each node has accepted."""
 
-    def __init__(self, scheduler: Scheduler, network: SimNetwork, cpus: SharedCpus) -> None:
+    def __init__(self, scheduler: Scheduler, network: PacketNetwork, cpus: SharedCpus) -> None:
         self.accepted: Counter[Address] = Counter()
         self._scheduler = scheduler
         self._network = network

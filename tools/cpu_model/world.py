@@ -15,13 +15,16 @@ from gossip.lab.sim.node import Endpoint, SimNode
 from gossip.lab.sim.scenario import Links
 from tools.cpu_model.cpu import CpuLimit, SharedCpus
 from tools.cpu_model.handshakes import ConnectCallback, Handshakes
+from tools.cpu_model.network import PacketNetwork, PacketStreams
 from tools.scripted_world import ScriptedWorld
 
 
 class CpuLimitedWorld(ScriptedWorld):
     """A world whose nodes share the cores of `cpu_limit` (`cpu.py`), and connect as in `handshakes.py`."""
 
-    can_overload = True
+    network_class = PacketNetwork
+    streams_class = PacketStreams
+    network: PacketNetwork
 
     def __init__(self, seed: int, links: Links | None = None, *, cpu_limit: CpuLimit) -> None:
         super().__init__(seed, links)
@@ -63,13 +66,16 @@ class CpuLimitedWorld(ScriptedWorld):
             connect_s = self.now - began
 
         def finish(result: PullOutcome) -> None:
-            done(dataclasses.replace(result, connect_s=connect_s) if isinstance(result, RawReply) else result)
+            if isinstance(result, RawReply):
+                done(dataclasses.replace(result, connect_s=connect_s))
+            else:  # the handshakes have succeeded
+                done(result._replace(is_connect_timeout=False))
 
         def pull(failure: RequestFailure | None) -> None:
             if failure is not None:
                 done(failure)
             else:
                 rest = replace(request, timeout_s=deadline - self.now)
-                self.spawn(run_pull(self, self.network, client, rest, target, is_connected=True), finish)
+                self.spawn(run_pull(self, self.network, client, rest, target), finish)
 
         return self._handshakes.connect(client, target, deadline, pull, note_connection)

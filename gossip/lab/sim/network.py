@@ -31,19 +31,11 @@ def block_between(some: Container[Address], others: Container[Address]) -> LinkF
 
 
 class SimNetwork:
-    """The state of all links: the baseline `links`, plus injected faults. `rng` makes every random choice.
-
-    `filters` drop packets. `firewall` returns the reason for which a client's new connections to a peer fail,
-    or None; only `tools/cpu_model` applies it. `distance_s` returns a link's additional one-way latency.
-    `packet_loss` is the share of packets, below 1, that a host's own link drops in each direction.
-    """
+    """The state of all links: the baseline `links`, plus injected faults. `rng` makes every random choice."""
 
     def __init__(self, links: Links, rng: Random) -> None:
         self.links = links
-        self.filters: list[LinkFilter] = []
-        self.firewall: Callable[[Address, Address], str | None] = lambda client, peer: None
-        self.distance_s: Callable[[Address, Address], float] = lambda sender, receiver: 0.0
-        self.packet_loss: dict[Address, float] = {}
+        self.filters: list[LinkFilter] = []  # these drop packets
         self.extra_s: dict[Address, float] = {}  # by sender
         self.bytes_per_s: dict[Address, int] = {}  # of all connections to and from these nodes
         self.healed_at = float("-inf")  # the virtual time when the last partition ended
@@ -51,26 +43,12 @@ class SimNetwork:
         self._salt = rng.getrandbits(32)
 
     def draw_delay_s(self, sender: Address, receiver: Address) -> float:
-        """Draw how long data takes to arrive. TCP repeats a lost packet after a timeout that doubles."""
-        delay_s = self.draw_latency_s(sender, receiver)
-        timeout_s = FIRST_RETRANSMISSION_S + 2 * delay_s
-        while self.packet_loss and self.draw_packet_loss(sender, receiver):
-            delay_s += timeout_s
-            timeout_s *= 2
-        return delay_s
-
-    def draw_packet_loss(self, sender: Address, receiver: Address) -> bool:
-        """Return whether the link of either host drops a packet."""
-        return any(self.draw_loss(self.packet_loss.get(host, 0.0)) for host in (sender, receiver))
-
-    def draw_latency_s(self, sender: Address, receiver: Address) -> float:
         """Draw the one-way latency of a packet, including any extra delay of its sender."""
         links = self.links
         drawn = self._rng.random()
         if links.delay == "long_tail":
             drawn *= drawn * drawn * drawn * drawn
         delay = links.delay_low_s + drawn * (links.delay_high_s - links.delay_low_s)
-        delay += self.distance_s(sender, receiver)
         return delay + self.extra_s.get(sender, 0.0) if self.extra_s else delay
 
     def draw_loss(self, probability: float) -> bool:
@@ -99,7 +77,7 @@ class SimNetwork:
         self.healed_at = now
         links = self.links
         self.links = Links(links.delay, links.delay_low_s, links.delay_high_s)
-        for faults in (self.filters, self.packet_loss, self.extra_s, self.bytes_per_s):
+        for faults in (self.filters, self.extra_s, self.bytes_per_s):
             faults.clear()
 
 
@@ -118,8 +96,6 @@ def run_pull(
     client: Endpoint,
     request: SendRequest,
     target: Endpoint | None,  # None if nothing listens at the address
-    *,
-    is_connected: bool = False,  # the caller has already simulated the handshakes
 ) -> Generator[float, None, PullOutcome]:
     """Simulate one pull as a coroutine for `Scheduler.spawn`, and return the outcome."""
     now = scheduler.now
@@ -134,7 +110,7 @@ def run_pull(
         or arrives >= deadline
     ):
         yield deadline
-        return RequestFailure("timeout", is_connect_timeout=not is_connected)
+        return RequestFailure("timeout", is_connect_timeout=True)
     if network.draw_loss(network.links.loss):
         yield arrives
         return RequestFailure("reset")

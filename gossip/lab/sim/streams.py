@@ -27,7 +27,6 @@ class World(Protocol):
     now: float
     nodes: dict[Address, SimNode]
     network: SimNetwork
-    can_overload: bool
     bytes_read: int
     request_bytes: int
 
@@ -72,9 +71,8 @@ class SimulatedStreams:
     """All streams of a world: ordered, reliable connections with the latency of their links.
 
     As in the daemon, each node has a ticker that sends heartbeats and counts the silence on its streams. To
-    save time, the tickers run only while a fault may silence a stream, and heartbeats have no latency
-    unless the link loses packets. As in TCP, data that a link drops is retransmitted with exponential
-    back-off.
+    save time, the tickers run only while a fault may silence a stream, and heartbeats have no latency. As in
+    TCP, data that a link drops is retransmitted with exponential back-off.
     """
 
     def __init__(self, world: World, rng: Random) -> None:
@@ -250,11 +248,6 @@ class SimulatedStreams:
                 self._deliver(end, data)
                 if not end.is_open:
                     self._send_close(end)
-            elif (
-                end.is_open
-                and self._network.firewall(end.owner.address, end.other.owner.address) == "refused"
-            ):
-                self._world.when_awake(end.owner, end.generation, lambda: self._break(end))
             else:
                 self._retransmit(end, min(2 * wait_s, _MAX_RETRANSMISSION_S))
 
@@ -353,9 +346,7 @@ class SimulatedStreams:
         """Stop the tickers if nothing can silence a stream any more."""
         world = self._world
         if (
-            world.can_overload
-            or self._network.filters
-            or self._network.packet_loss
+            self._network.filters
             or any(sim_node.frozen_until > world.now for sim_node in world.nodes.values())
             or any(end.other.is_lost or end.unacknowledged is not None for end in self._ends.values())
         ):
@@ -394,13 +385,12 @@ class SimulatedStreams:
             self._break(end)
             return
         if not self._hold_back(end):
-            lossy = self._network.packet_loss
-            if lossy and (end.owner.address in lossy or other.owner.address in lossy):
-                self._deliver(end, b"")
-            else:
-                other.has_data = True
+            self._send_heartbeat(end)
             if other.is_lost and not other.owner.silent:  # the host is back, and resets the connection
                 self._break(end)
                 return
         if end.silent_ticks == rule.quiet_ticks:
             self._world.handle(end.owner, end.owner.node.handle_missed_heartbeat, end.stream_id)
+
+    def _send_heartbeat(self, end: StreamEnd) -> None:
+        end.other.has_data = True

@@ -52,14 +52,14 @@ class SimulatedWorld(Scheduler):
     A request takes one round trip and no CPU time. The subclass in `tools/cpu_model` adds those costs.
     """
 
-    can_overload = False  # whether a node may be too busy to send its heartbeats
+    network_class = SimNetwork
     streams_class = SimulatedStreams
     node_class = SimNode
 
     def __init__(self, seed: int, links: Links | None = None) -> None:
         super().__init__()
         self.nodes: dict[Address, SimNode] = {}
-        self.network = SimNetwork(links or Links(), Random(f"{seed} network"))
+        self.network = self.network_class(links or Links(), Random(f"{seed} network"))
         self.alive_count = 0
         self.connections = 0
         self.bytes_read = 0  # by all nodes, in replies and on streams

@@ -1,13 +1,7 @@
 """Simulated streams behave like TCP connections between real daemons."""
 
-from collections import Counter
-from random import Random
-
 from gossip.core.events import StreamEnded, StreamOpened, UserEventReceived
 from gossip.core.settings import Settings
-from gossip.lab.sim.network import SimNetwork
-from gossip.lab.sim.roster import make_node_address
-from gossip.lab.sim.scenario import Links
 from tests.support.simulated_nodes import start_cluster
 from tools.scripted_world import ScriptedWorld
 
@@ -59,22 +53,3 @@ def test_the_total_bytes_include_requests_and_hellos():
     world.run_until(10)
     assert any(data.startswith(b"#stream") for data in sent)
     assert world.total_bytes == sum(map(len, sent))
-
-
-def test_packet_loss_delays_data_by_timeouts_that_double():
-    network = SimNetwork(Links(delay_low_s=0, delay_high_s=0), Random(1))
-    lossy, one, other = map(make_node_address, (1, 2, 3))
-    network.packet_loss[lossy] = 0.2
-    for link in ((lossy, one), (one, lossy)):
-        delays_s = Counter(round(network.draw_delay_s(*link), 1) for _ in range(1000))
-        assert sorted(delays_s)[:4] == [0.0, 0.2, 0.6, 1.4]
-        assert 750 < delays_s[0.0] < 850
-    assert {network.draw_delay_s(one, other) for _ in range(100)} == {0.0}
-
-
-def test_packet_loss_delays_heartbeats_until_a_stream_times_out():
-    world, one, _, ended = start_pair(StreamEnded)
-    world.network.packet_loss[one.address] = 0.7
-    world.streams.watch_for_silence()
-    world.run_until(30)
-    assert ended and min(ended) > 12

@@ -7,12 +7,12 @@ import pytest
 from gossip.core.settings import Settings, TlsSettings
 from gossip.core.wire.reply import RequestFailure
 from gossip.lab.sim.clock import NodeClock, Scheduler
-from gossip.lab.sim.network import SimNetwork
 from gossip.lab.sim.node import Endpoint
 from gossip.lab.sim.roster import make_node_address
 from gossip.lab.sim.scenario import Links
 from tools.cpu_model.cpu import CpuLimit, SharedCpus
 from tools.cpu_model.handshakes import Handshakes
+from tools.cpu_model.network import PacketNetwork
 
 LIMIT = CpuLimit(cores=200)
 
@@ -22,7 +22,7 @@ class Hosts:
 
     def __init__(self, mode="require", round_trip_s=0.0):
         self.scheduler = Scheduler()
-        self.network = SimNetwork(Links(delay_low_s=0, delay_high_s=0), Random(1))
+        self.network = PacketNetwork(Links(delay_low_s=0, delay_high_s=0), Random(1))
         self.network.distance_s = lambda *_: round_trip_s / 2
         self.cpus = SharedCpus(self.scheduler, LIMIT)
         self.handshakes = Handshakes(self.scheduler, self.network, self.cpus)
