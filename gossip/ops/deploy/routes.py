@@ -201,11 +201,7 @@ def _is_pool(hostname: str) -> bool:
 def _leads_only_to(addresses: Sequence[str], ip: str) -> bool:
     """Return whether `ip` is the only one of `addresses` in its family. A host may have IPv4 and IPv6."""
     same_family = [each for each in addresses if (":" in each) == (":" in ip)]
-    return bool(same_family) and all(_is_same_ip(each, ip) for each in same_family)
-
-
-def _is_same_ip(one: str, other: str) -> bool:
     try:
-        return ip_address(one) == ip_address(other)
+        return {*map(ip_address, same_family)} == {ip_address(ip)}
     except ValueError:
         return False
