@@ -367,6 +367,8 @@ def _describe_event(event: dict[str, Any]) -> str:
             return printable(f"cannot join through {seed} ({reason}{detail}); the node keeps trying")
         case {"event": "config_warning", "reason": reason}:
             return printable(reason)
+        case {"event": "role_changed", "change": change, "check": check, "reason": reason}:
+            return printable(f"this node has {change} the tags of role check {check} ({reason})")
         case {"event": "member_unsteady", "changes": changes}:
             return printable(f"{member} is flapping: its status changed {changes} times in 5 minutes")
     details = ", ".join(f"{key} {value}" for key, value in event.items() if key not in _COMMON_FIELDS)

@@ -73,6 +73,17 @@ def test_a_program_without_a_secret_learns_which_argument_it_lacks(caplog: pytes
     assert caplog.messages[0].endswith('pass secret="cluster.secret" to every Cluster')
 
 
+def test_a_program_is_told_of_a_lost_role(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    flag = tmp_path / "is-primary"
+    flag.touch()
+    check = {"run": f"exec:test -e {flag}", "sets_tags": {"primary": "yes"}, "every_s": 0.5}
+    with Cluster(settings={"checks": {"leader": check}}) as cluster:
+        wait_until(lambda: cluster.members(primary="yes"), "the role")
+        flag.unlink()
+        wait_until(lambda: caplog.messages, "the warning")
+    assert caplog.messages[0].endswith(": this node has lost the tags of role check leader (exit status 1)")
+
+
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_a_drain_does_not_warn_of_a_program_that_has_stopped(spawn: Spawn, is_killed: bool) -> None:
     ports = free_ports(2)
