@@ -4,7 +4,6 @@ The provenance log, shown by `explain --records`, lists what the local node rece
 which peer.
 """
 
-from collections import Counter
 from collections.abc import Sequence
 from time import localtime, strftime
 
@@ -21,8 +20,6 @@ from gossip.server.commands.as_text import StyledLine, format_name_and_tags, for
 from gossip.server.problems.cluster_state import read_cluster_state
 
 _HISTORY_LINES = 12  # a node may have sent many user events
-_REPEATED_KINDS = ("command", "event", "described", "state")  # a program may cause these all day
-_PREFERRED_REPEATS = 3
 
 
 def outage_condition(node: NodeApi, report: MemberReport) -> Condition | None:
@@ -98,19 +95,13 @@ def history_entry_fields(entry: HistoryEntry) -> as_json.JsonObject:
 
 
 def select_latest(entries: Sequence[HistoryEntry], count: int) -> list[HistoryEntry]:
-    """Return the last `count` entries, except that older ones of a routine kind give way to all others.
+    """Return the last `count` entries, and the last `count` that are neither commands nor user events.
 
     Otherwise a monitor that runs `ask load` every minute would soon hide that a host has died.
     """
-    seen = Counter[object]()
-    ranks = []
-    for index, each in reversed([*enumerate(entries)]):
-        command = each.detail.partition(" ")[0] if each.kind == "command" else ""
-        key = each.kind, command  # not by host, or a job on each of seven hosts would fill the list
-        seen[key] += 1
-        is_preferred = each.kind not in _REPEATED_KINDS or seen[key] <= _PREFERRED_REPEATS
-        ranks.append((is_preferred, index))
-    return [entries[index] for index in sorted(index for _, index in sorted(ranks)[-count:])]
+    numbers = range(len(entries))
+    changes = [number for number in numbers if entries[number].kind not in ("command", "event")]
+    return [entries[number] for number in sorted({*numbers[-count:], *changes[-count:]})]
 
 
 def format_history(entries: Sequence[HistoryEntry], members: Sequence[MemberView]) -> list[str]:

@@ -263,14 +263,26 @@ def test_report_states_the_members_condition(more: dict[str, Any], said: str) ->
 def test_routine_commands_and_events_do_not_push_a_death_out_of_history(command: str) -> None:
     node = FakeNodeApi()
     node.history.append("dead", BAD, time.time(), "refused")
-    node.history.append_command(events.UserCommand("block", "10.0.0.9:1", "ok", "socket"), time.time())
     for number in range(30):
         node.history.append_command(events.UserCommand(command, f"n{number}", "ok", "socket"), time.time())
         node.history.append("event", PEER._replace(port=1 + number), time.time(), f"deploy {number}")
-    more, death, block, *routine = run_command(node, "history").lines
-    assert (more, len(routine)) == ("(42 earlier; --all shows them)", 18)
-    assert "is dead" in death and "block" in block
+    more, death, *routine = run_command(node, "history").lines
+    assert (more, len(routine)) == ("(40 earlier; --all shows them)", 20)
+    assert "is dead" in death
     assert f"{command} n29" in routine[-2] and "deploy 29" in routine[-1]
+
+
+def test_the_latest_history_has_no_gaps() -> None:
+    """A deploy in which some hosts lacked their change would seem to have failed there."""
+    node = FakeNodeApi()
+    for number in range(15):
+        host = PEER._replace(port=1 + number)
+        node.history.append("dead", host, time.time() - 3000 + 200 * number, "refused")
+        node.history.append("state", host, time.time() - 2900 + 200 * number, "7")
+    more, *latest = run_command(node, "history").lines
+    everything = run_command(node, "history --all").lines
+    assert more == "(10 earlier; --all shows them)"
+    assert [line.split() for line in latest] == [line.split() for line in everything[-20:]]
 
 
 def test_history_of_all_members() -> None:
