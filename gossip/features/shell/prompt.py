@@ -505,7 +505,8 @@ class Prompt:
         if not (parsed.operator and has_output):
             self._print(lines, "" if result.ok else as_text.BAD)
             return
-        self._redirect(lines, parsed)
+        if self._redirect(lines, parsed) and not result.ok:
+            self._print(["the command failed; its output says why"], as_text.BAD)
 
     def _redirect(self, lines: Sequence[str], parsed: ParsedLine) -> bool:
         """Send lines to a file or a program, undisturbed by notices. Print any error, and return success."""

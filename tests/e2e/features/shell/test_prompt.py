@@ -136,6 +136,12 @@ def test_long_output_is_printed_if_the_pager_is_unusable(tmp_path, pager):
         opened.close()
 
 
+def test_a_failed_command_says_so_if_its_output_goes_to_a_file(terminal, tmp_path):
+    terminal.type(f"pull 127.0.0.1:9 --json > {tmp_path}/out\r")
+    terminal.wait_line("the command failed; its output says why")
+    assert '"failure"' in (tmp_path / "out").read_text()
+
+
 def test_tab_completes_a_file_name_after_a_redirection(terminal, tmp_path):
     (tmp_path / "my list").touch()
     terminal.type(f"state --json >{tmp_path}/my\t\rstate 5\r")
