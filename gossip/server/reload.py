@@ -80,9 +80,8 @@ class ConfigReloader:
     def warnings(self) -> Sequence[str]:
         """The likely mistakes in the settings in effect and in their files."""
         if self._warnings is None:
-            hints = () if self._source is None else self._source.loaded.hints
             self._warnings = (
-                *(each for each in self._source_warnings if each not in hints),
+                *(each for each in self._source_warnings if each not in self._source_hints),
                 *find_setting_warnings(self.current, is_typed=self.is_typed),
                 *find_shadowed_fields(self.current.log.fields),
             )
@@ -91,6 +90,10 @@ class ConfigReloader:
     @property
     def _source_warnings(self) -> Sequence[str]:
         return () if self._source is None else self._source.loaded.warnings
+
+    @property
+    def _source_hints(self) -> Sequence[str]:
+        return () if self._source is None else sorted(self._source.loaded.hints)
 
     def list_waiting(self) -> Sequence[SettingDifference]:
         """Return the changes of the latest successful reload that still need a restart."""
@@ -200,7 +203,9 @@ class ConfigReloader:
         would get, if those are known.
         """
         return replace(
-            self._judge_files(environment), program_faults=tuple(find_program_faults(self.current))
+            self._judge_files(environment),
+            program_faults=tuple(find_program_faults(self.current)),
+            hints=tuple(map(printable, self._source_hints)),
         )
 
     def _judge_files(self, environment: Mapping[str, str] | None) -> FilesVerdict:

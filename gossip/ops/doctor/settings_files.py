@@ -62,7 +62,7 @@ def report_environment_files(pid: int) -> Iterator[Finding]:
 
 
 def report_files(verdict: FilesVerdict, problems: Sequence[Problem]) -> Iterator[Finding]:
-    """Fail for each error that would prevent a restart, and note the edits that look wrong.
+    """Fail for each error that would prevent a restart, and note hints and the edits that look wrong.
 
     An error is left out if one of the node's `problems` has it, and that problem needs fixing too.
     """
@@ -75,6 +75,7 @@ def report_files(verdict: FilesVerdict, problems: Sequence[Problem]) -> Iterator
         elif not any(error in each.detail for each in failures):
             found = f"a restart would fail, because the node's files would not load now: {error}"
             yield Finding("fail", "settings", found, f"correct the error, then run {reload}")
+    yield from (Finding("note", "settings", hint) for hint in verdict.hints)
     for warning in verdict.warnings:
         found = f"an edit that is not in effect yet looks wrong: {warning}"
         yield Finding("note", "settings", found, f"unless this is intended, correct it before {reload}")

@@ -98,3 +98,7 @@ def test_a_file_that_replaces_a_list_gets_a_hint_and_is_no_problem(spawn: Spawn,
     assert "hooks.run replaces the list of" in node.wait_event("config_warning")[0]["reason"]
     assert "hooks.run replaces the list of" in node.ask("reload")[-1]
     assert json.loads(node.ask("status --json")[0])["problems"] == []
+    doctor = launch.run([*GOSSIPD, "doctor", node.address, "--json"], env=environment(tmp_path))
+    notes = [each["found"] for each in json.loads(doctor.stdout)["findings"] if each["verdict"] == "note"]
+    assert any("hooks.run replaces the list of" in note for note in notes)
+    assert doctor.returncode == 0
