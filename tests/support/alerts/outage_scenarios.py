@@ -49,16 +49,21 @@ class HostCluster:
             self._chat.wait()
 
     def start(self, *liars: Host) -> None:
-        """Start all nodes. The `liars` claim deliveries, but their alerts are discarded."""
+        """Start all nodes. The `liars` claim deliveries, but their alerts are discarded.
+
+        They need the same URL as the others, because each receiver has its own senders.
+        """
+        for host in liars:
+            self._posts.with_suffix(f".ignore-{host.ip}").touch()
         for host in self.hosts:
-            self.run(host, "nowhere" if host in liars else "hook")
+            self.run(host)
         self.lan.wait_all_agree()
         self.began = time.time()
 
-    def run(self, host: Host, path: str = "hook") -> None:
+    def run(self, host: Host) -> None:
         rack = "abc"[self.hosts.index(host) // _RACK]
         ill = f"exec:test ! -e {host.home}/ill"
-        urls, data = f"http://{self.chat_host.ip}:9000/{path}", host.home / "data"
+        urls, data = f"http://{self.chat_host.ip}:9000/hook", host.home / "data"
         own = settings(notify__urls=urls, checks__web=ill, node__data_dir=data)
         host.run(self.hosts[0], "--name", f"web-{host.number}", "--tag", f"rack={rack}", *own)
 
