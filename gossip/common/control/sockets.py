@@ -112,18 +112,19 @@ def listen_at(path: Path, *, is_default: bool) -> socket.socket:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             if not is_private(directory):
                 raise UnusablePathError(f"{directory}: {EXPECTED_PRIVATE}")
+        # The search wakes every running node, which takes too long to make other starting nodes wait for it.
+        others = islice(directory.glob("*.sock"), SOCKETS_MAX) if is_default else ()
+        stale = [other for other in others if _is_stale(other)]
         with _directory_lock(directory), tempfile.TemporaryDirectory(prefix=".", dir=directory) as private:
             _check_free(path)
-            # A socket listens before it is renamed into place, so one that refuses is stale.
-            for other in islice(directory.glob("*.sock"), SOCKETS_MAX) if is_default else ():
-                if _is_stale(other):
-                    other.unlink(missing_ok=True)
+            for other in filter(_is_stale, stale):  # its node may have started again meanwhile
+                other.unlink(missing_ok=True)
             bound = Path(private) / "s"
             sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
             try:
                 sock.bind(str(bound))
                 bound.chmod(0o660 if path == SERVICE_SOCKET and can_identify_peers() else 0o600)
-                sock.listen(_BACKLOG)
+                sock.listen(_BACKLOG)  # before the rename, so that only a stale socket refuses
                 bound.replace(path)
             except OSError:
                 sock.close()

@@ -120,6 +120,43 @@ def _listen(address: str) -> socket.socket:
     return sockets.listen_for(Address.parse(address))[0]
 
 
+def test_a_start_need_not_wait_while_another_probes_the_running_nodes(
+    runtime: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_stale = sockets._is_stale
+
+    def start_another_during_the_probe(path):
+        monkeypatch.setattr(sockets, "_is_stale", is_stale)
+        nodes.enter_context(listen_at(runtime / "c.sock", is_default=True))
+        return is_stale(path)
+
+    monkeypatch.setattr(sockets, "_LOCK_TRIES", 1)
+    with ExitStack() as nodes:
+        nodes.enter_context(listen_at(runtime / "a.sock", is_default=True))
+        monkeypatch.setattr(sockets, "_is_stale", start_another_during_the_probe)
+        nodes.enter_context(listen_at(runtime / "b.sock", is_default=True))
+        assert sorted(each.name for each in runtime.glob("*.sock")) == ["a.sock", "b.sock", "c.sock"]
+
+
+def test_a_stale_socket_stays_if_its_node_returns_before_the_removal(
+    runtime: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_stale = sockets._is_stale
+
+    def restart_after_the_probe(path):
+        monkeypatch.setattr(sockets, "_is_stale", is_stale)
+        assert is_stale(path)
+        nodes.enter_context(listen_at(path, is_default=True))
+        return True
+
+    listen_at(runtime / "a.sock", is_default=True).close()
+    monkeypatch.setattr(sockets, "_is_stale", restart_after_the_probe)
+    with ExitStack() as nodes:
+        nodes.enter_context(listen_at(runtime / "b.sock", is_default=True))
+        assert not is_stale(runtime / "a.sock")
+        sockets.connect(runtime / "a.sock").close()
+
+
 def test_the_only_node_is_found_and_several_are_listed(
     runtime: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
