@@ -66,6 +66,10 @@ class Database:
         done = launch.run([*self.host.build_prefix(), "redis-cli", *words])
         return done.stdout + done.stderr
 
+    def count_seen_replicas(self):
+        """Return how many hosts were replicating when this host's Sentinel last asked them."""
+        return self.ask(*SENTINEL, "sentinel", "replicas", "mymaster").count("master-link-status\nok\n")
+
     def list_promotions(self):
         """Return the Unix times at which this host's Sentinel has promoted a replica."""
         found = re.findall(r":X (.*) . \+promoted-slave", (self.host.home / "sentinel.out").read_text())
@@ -150,11 +154,16 @@ class Site:
         return self.primary.ask("info", "replication").count("state=online") == 2
 
     def settle(self):
-        """Wait until the primary has both replicas, and every Sentinel is ready for a failover."""
+        """Wait until the primary has both replicas, and every Sentinel is ready for a failover.
+
+        A Sentinel asks each Redis for its role only every ten seconds. One that has not seen the former
+        primary as a replica yet would undo its next promotion, which empties the name for half a minute.
+        """
         ready = f"status=ok,address={self.primary.host.ip}:6379,slaves=2,sentinels=3"
         wait_until(self._is_replicating, "the replicas")
         for each in self.databases:
             wait_until(lambda each=each: ready in each.ask(*SENTINEL, "info", "sentinel"), ready)
+            wait_until(lambda each=each: each.count_seen_replicas() == 2, "Sentinel to see both replicas")
         self.wait_for_members()
         self.wait_for_write()
 
