@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-__version__ = "0.18.0"  # of 9 January 2027
+__version__ = "0.19.0"  # of 10 January 2027
 
 _PACKAGE: Final = Path(__file__).resolve().parent
 _ROOT: Final = _PACKAGE.parent
